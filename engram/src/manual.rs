@@ -120,7 +120,7 @@ fn component_arg(flag: &ComponentFlag) -> Option<Arg> {
         ComponentTreatment::NotEnforced { consequence: open, .. } => {
             format!("NOT ENFORCED: {open}")
         }
-        ComponentTreatment::Ignored(_) | ComponentTreatment::Rejected(_) => return None,
+        ComponentTreatment::Ignored(_) => return None,
     };
     let argument = Arg::new(flag.name).long(flag.name).help(description);
     Some(if flag.is_switch { argument.action(ArgAction::SetTrue) } else { argument })

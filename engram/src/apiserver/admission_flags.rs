@@ -18,8 +18,7 @@ pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     supported("disable-admission-plugins", "plugins to disable; NamespaceLifecycle always runs"),
     supported(
         "admission-control-config-file",
-        "the settings of PodSecurity, EventRateLimit, PodNodeSelector and \
-         PodTolerationRestriction; settings for other plugins cause a warning",
+        "the settings of admission plugins; settings that Engram ignores cause a warning",
     ),
 ];
 

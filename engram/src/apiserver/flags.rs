@@ -7,7 +7,7 @@ use super::front_proxy_flags::FRONT_PROXY_FLAGS;
 use super::kubelet_flags::KUBELET_FLAGS;
 use super::oidc_flags::OIDC_FLAGS;
 use super::token_flags::TOKEN_FLAGS;
-use crate::component::flags::{Flag, ignored, not_enforced, rejected, supported};
+use crate::component::flags::{Flag, ignored, not_enforced, supported};
 
 const AUDIT_BUFFER_BOUNDED: &str =
     "the buffer of pending audit events is limited by their total size";
@@ -22,6 +22,10 @@ const NO_MORE_CHECKS: &str = "no admission plugins are added to the default set"
 /// The kube-apiserver flags that Engram supports.
 pub(crate) const HONOURED: &[Flag] = &[
     supported("etcd-servers", "the store: http(s)://host:port or unix://path, separated by commas"),
+    supported(
+        "etcd-servers-overrides",
+        "other stores for built-in resources: group/resource#URL;URL, separated by commas",
+    ),
     supported("etcd-cafile", "the CAs that verify the store's certificate (the system's CAs)"),
     supported(
         "etcd-certfile",
@@ -36,6 +40,7 @@ pub(crate) const HONOURED: &[Flag] = &[
         "advertise-address",
         "the address at which clients reach this server; added to its certificate",
     ),
+    supported("advertise-port", "the port at which clients reach this server, as in k3s"),
     supported(
         "external-hostname",
         "a host name at which clients reach this server; added to its certificate",
@@ -47,6 +52,15 @@ pub(crate) const HONOURED: &[Flag] = &[
     ),
     supported("tls-cert-file", "the serving certificate to use"),
     supported("tls-private-key-file", "the matching key"),
+    supported(
+        "tls-sni-cert-key",
+        "CERT,KEY or CERT,KEY:NAME,NAME: a serving certificate for certain DNS names, but not \
+         for IP addresses; may be repeated",
+    ),
+    supported(
+        "egress-selector-config-file",
+        "HTTPConnect proxies for calls to nodes, pods and webhooks; GRPC makes the startup fail",
+    ),
     supported(
         "client-ca-file",
         "the CAs that verify client certificates; with --tls-cert-file, no other CA is trusted",
@@ -108,8 +122,18 @@ pub(crate) const HONOURED: &[Flag] = &[
         "shutdown-delay-duration",
         "how long the server keeps serving after SIGTERM, while /readyz fails (0s)",
     ),
+    supported(
+        "shutdown-send-retry-after",
+        "whether new requests then get 429 until the running requests have finished (false)",
+    )
+    .switch(),
+    supported(
+        "shutdown-watch-termination-grace-period",
+        "the longest time over which the ends of watches are spread at shutdown (0s)",
+    ),
     supported("logging-format", "text or json"),
     supported("v", "the log verbosity; 4 or higher enables debug messages"),
+    supported("version", "prints the version of Kubernetes and exits").switch(),
 ];
 
 /// Flags that are accepted with a warning, although the protection that they promise is not
@@ -122,13 +146,6 @@ pub(crate) const NOT_ENFORCED: &[Flag] = &[
         "feature gates are not applied; all APIs and fields stay available",
     ),
     not_enforced("strict-transport-security-directives", "", "the header is not sent"),
-];
-
-/// Flags that are rejected, because it would be unsafe to ignore them.
-pub(crate) const REJECTED: &[Flag] = &[
-    rejected("etcd-servers-overrides", "all resources live in one store"),
-    rejected("egress-selector-config-file", "kubelets, pods and webhooks are reached directly"),
-    rejected("tls-sni-cert-key", "all clients get the same serving certificate"),
 ];
 
 /// Flags that are accepted with a warning and have no effect.
@@ -157,12 +174,15 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("audit-webhook-truncate-enabled", AUDIT_WHOLE).switch(),
     ignored("audit-webhook-truncate-max-batch-size", AUDIT_WHOLE),
     ignored("audit-webhook-truncate-max-event-size", AUDIT_WHOLE),
+    ignored("audit-webhook-batch-initial-backoff", "use --audit-webhook-initial-backoff"),
+    ignored("apiserver-count", "the servers are counted by their leases"),
     ignored("contention-profiling", NO_SUCH_SETTING).switch(),
     ignored("coordinated-leadership-lease-duration", NO_SUCH_SETTING),
     ignored("coordinated-leadership-renew-deadline", NO_SUCH_SETTING),
     ignored("coordinated-leadership-retry-period", NO_SUCH_SETTING),
     ignored("cors-allowed-origins", NO_SUCH_SETTING),
     ignored("debug-socket-path", NO_SUCH_SETTING),
+    ignored("default-watch-cache-size", NO_SUCH_SETTING),
     ignored("delete-collection-workers", NO_SUCH_SETTING),
     ignored("disable-http2-serving", NO_SUCH_SETTING).switch(),
     ignored("emulated-version", NO_SUCH_SETTING),
@@ -178,6 +198,8 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("goaway-chance", NO_SUCH_SETTING),
     ignored("http2-max-streams-per-connection", NO_SUCH_SETTING),
     ignored("kubernetes-service-node-port", NO_SUCH_SETTING),
+    ignored("kubelet-port", "each Node reports the port of its kubelet"),
+    ignored("kubelet-read-only-port", NO_SUCH_SETTING),
     ignored("lease-reuse-duration-seconds", NO_SUCH_SETTING),
     ignored("livez-grace-period", NO_SUCH_SETTING),
     ignored("log-flush-frequency", NO_SUCH_SETTING),
@@ -196,8 +218,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("profiling", NO_SUCH_SETTING).switch(),
     ignored("request-timeout", "requests time out after a minute"),
     ignored("runtime-config-emulation-forward-compatible", NO_SUCH_SETTING).switch(),
-    ignored("shutdown-send-retry-after", NO_SUCH_SETTING).switch(),
-    ignored("shutdown-watch-termination-grace-period", NO_SUCH_SETTING),
     ignored("storage-backend", NO_SUCH_SETTING),
     ignored("storage-initialization-timeout", NO_SUCH_SETTING),
     ignored("storage-media-type", "objects are stored as JSON, which kube-apiserver reads too"),
@@ -209,7 +229,7 @@ pub(crate) const IGNORED: &[Flag] = &[
 ];
 
 /// All flag tables of `engram apiserver`.
-pub(crate) const TABLES: [&[Flag]; 11] = [
+pub(crate) const TABLES: [&[Flag]; 10] = [
     HONOURED,
     ADMISSION_FLAGS,
     TOKEN_FLAGS,
@@ -219,7 +239,6 @@ pub(crate) const TABLES: [&[Flag]; 11] = [
     FRONT_PROXY_FLAGS,
     KUBELET_FLAGS,
     NOT_ENFORCED,
-    REJECTED,
     IGNORED,
 ];
 

@@ -10,6 +10,7 @@ mod front_proxy_flags;
 mod kubelet_flags;
 mod oidc_flags;
 mod service_flags;
+mod store_flags;
 mod token_flags;
 
 use std::ffi::OsString;
@@ -20,13 +21,12 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, anyhow, bail};
-use api_storage::encryption::EncryptionConfiguration;
-use api_storage::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
-use apiserver::serve::{self, Options, RuntimeConfig, TlsLimits};
-use credentials::reload::PairFiles;
+use anyhow::{Context as _, Result, bail};
+use apiserver::serve::{self, Options, RuntimeConfig, SniCertificate, TlsLimits};
+use credentials::reload::{PairFiles, Reloading};
 
 use self::flags::TABLES;
+use self::store_flags::StoreSetup;
 use crate::component::flags::GivenFlags;
 use crate::component::{self, Component};
 use crate::help;
@@ -42,34 +42,8 @@ const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:237
 #[derive(Debug)]
 struct ApiServerSetup {
     options: Options,
-    endpoints: Vec<String>,
-    store: EtcdOptions,
-    encryption: Option<Encryption>,
+    store: StoreSetup,
     component: Component,
-}
-
-/// The configuration for encrypting resources at rest.
-#[derive(Debug)]
-struct Encryption {
-    configuration: EncryptionConfiguration,
-    /// The path of the configuration file, if it is to be reloaded when it changes.
-    reload_path: Option<PathBuf>,
-}
-
-impl Encryption {
-    fn read(given: &GivenFlags) -> Result<Option<Self>> {
-        let reload = "encryption-provider-config-automatic-reload";
-        let path = given.last("encryption-provider-config").filter(|path| !path.is_empty());
-        let Some(path) = path.map(PathBuf::from) else {
-            return match given.is_on(reload, false) {
-                true => Err(anyhow!("--{reload} must be set with --encryption-provider-config")),
-                false => Ok(None),
-            };
-        };
-        let configuration = EncryptionConfiguration::read(&path)?;
-        let reload_path = given.is_on(reload, false).then_some(path);
-        Ok(Some(Encryption { configuration, reload_path }))
-    }
 }
 
 /// Runs `engram apiserver` until a signal stops it.
@@ -78,7 +52,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     for arg in &args {
         match arg.as_str() {
             "--help" | "-h" => return help::print_stdout(&component::flags::help(USAGE, &TABLES)),
-            "--version" | "--version=true" => {
+            "--version" | "--version=true" | "--version=raw" => {
                 return help::print_stdout(&format!(
                     "Kubernetes {}\n",
                     apiserver::rest::KUBERNETES_VERSION
@@ -94,8 +68,8 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(EXIT_INVALID_FLAG);
         }
     };
-    let ApiServerSetup { options, endpoints, store, encryption, component } = setup;
-    match component.run(serve_until_signal(options, endpoints, store, encryption)) {
+    let ApiServerSetup { options, store, component } = setup;
+    match component.run(serve_until_signal(options, store)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(error = format!("{error:#}"), "the API server stopped");
@@ -108,32 +82,34 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 impl ApiServerSetup {
     fn read(args: &[String]) -> Result<Self> {
         let mut given = GivenFlags::read(args, &TABLES)?;
-        let endpoints = given.list("etcd-servers");
-        if endpoints.is_empty() {
-            bail!("--etcd-servers must be specified");
+        let store = StoreSetup::read(&mut given)?;
+        // Order: the proxies are set before anything can call a webhook.
+        if let Some(path) = given.existing_file("egress-selector-config-file")? {
+            serve::read_egress_proxies(&path, &mut given.warnings)?.install();
         }
         let ip: IpAddr = given.parsed("bind-address")?.unwrap_or_else(|| [0, 0, 0, 0].into());
         let port: u16 = given.parsed("secure-port")?.unwrap_or(6443);
         let cert_dir = PathBuf::from(given.last("cert-dir").unwrap_or("engram-apiserver"));
         let mut options = Options::new(SocketAddr::new(ip, port), cert_dir);
         options.kubeconfig = Some(options.cert_dir.join("admin.kubeconfig"));
-        options.serving = match (given.last("tls-cert-file"), given.last("tls-private-key-file")) {
-            (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
-            (None, None) => None,
-            _ => {
-                bail!("--tls-cert-file and --tls-private-key-file must be specified together");
-            }
-        };
+        options.serving =
+            match (given.non_empty("tls-cert-file"), given.non_empty("tls-private-key-file")) {
+                (Some(certificate), Some(key)) => Some((certificate.into(), key.into())),
+                (None, None) => None,
+                _ => {
+                    bail!("--tls-cert-file and --tls-private-key-file must be specified together");
+                }
+            };
         let version_min = given.last("tls-min-version").unwrap_or_default();
         options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
         read_connections_and_apis(&mut given, &mut options)?;
         options.simulated_metrics = given.is_on("simulated-metrics", false);
         access_flags::read(&given, &mut options)?;
         admission_flags::read(&mut given, &mut options)?;
-        options.client_ca = given.last("client-ca-file").map(PathBuf::from);
+        options.client_ca = given.non_empty("client-ca-file").map(PathBuf::from);
         options.front_proxy = front_proxy_flags::read(&given)?;
         options.kubelets = kubelet_flags::read(&given)?;
-        options.token_file = given.last("token-auth-file").map(PathBuf::from);
+        options.token_file = given.non_empty("token-auth-file").map(PathBuf::from);
         token_flags::read(&mut given, &mut options)?;
         options.audit = audit_flags::open(&mut given)?;
         service_flags::read(&mut given, &mut options)?;
@@ -145,12 +121,10 @@ impl ApiServerSetup {
         if let Some(interval) = access_flags::read_duration(&given, "etcd-compaction-interval")? {
             options.compaction_interval = Some(interval).filter(|interval| !interval.is_zero());
         }
-        options.names = given.last("external-hostname").map(str::to_owned).into_iter().collect();
-        let store = store_options(&given)?;
-        options.store_tls = store.tls.clone();
-        let encryption = Encryption::read(&given)?;
+        options.names =
+            given.non_empty("external-hostname").map(str::to_owned).into_iter().collect();
         let component = Component::read("apiserver", given)?;
-        Ok(ApiServerSetup { options, endpoints, store, encryption, component })
+        Ok(ApiServerSetup { options, store, component })
     }
 }
 
@@ -158,8 +132,15 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     if let Some(count) = given.parsed::<NonZeroUsize>("max-connections")? {
         options.connections_max = count.get();
     }
+    for value in given.all("tls-sni-cert-key") {
+        options.sni_certificates.push(read_sni_certificate(value)?);
+    }
+    options.advertise_port = given.parsed("advertise-port")?.filter(|port| *port != 0);
     let delay = access_flags::read_duration(given, "shutdown-delay-duration")?;
     options.shutdown_delay = delay.unwrap_or_default();
+    options.shutdown_retry_after = given.is_on("shutdown-send-retry-after", false);
+    let period = access_flags::read_duration(given, "shutdown-watch-termination-grace-period")?;
+    options.shutdown_watch_period = period.unwrap_or_default();
     let apis = RuntimeConfig::parse(&given.list("runtime-config"));
     options.apis = Arc::new(apis?);
     for key in options.apis.unknown_keys() {
@@ -168,45 +149,23 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     Ok(())
 }
 
-fn store_options(given: &GivenFlags) -> Result<EtcdOptions> {
-    let file = |flag: &str| given.last(flag).filter(|path| !path.is_empty()).map(PathBuf::from);
-    let (certificate, key) = (file("etcd-certfile"), file("etcd-keyfile"));
-    if certificate.is_some() != key.is_some() {
-        bail!("--etcd-certfile and --etcd-keyfile must be specified together");
-    }
-    let client = certificate.zip(key).map(|(certificate, key)| PairFiles { certificate, key });
-    let tls = EtcdTls::from_files(file("etcd-cafile"), client)?;
-    let mut store = EtcdOptions { tls, ..EtcdOptions::default() };
-    if let Some(prefix) = given.last("etcd-prefix") {
-        store.prefix = prefix.to_owned();
-    }
-    Ok(store)
+/// Reads a value of `--tls-sni-cert-key`, and loads its files.
+fn read_sni_certificate(value: &str) -> Result<Arc<Reloading<SniCertificate>>> {
+    let (files, names) = value.split_once(':').unwrap_or((value, ""));
+    let Some((certificate, key)) = files.split_once(',') else {
+        bail!(
+            "--tls-sni-cert-key={value}: expected comma separated certificate and key file paths"
+        );
+    };
+    let files = PairFiles { certificate: certificate.trim().into(), key: key.trim().into() };
+    let names = names.split_terminator(',').map(|name| name.trim().to_owned());
+    Ok(SniCertificate::follow(files, names.collect())?)
 }
 
-async fn serve_until_signal(
-    mut options: Options,
-    endpoints: Vec<String>,
-    store: EtcdOptions,
-    encryption: Option<Encryption>,
-) -> Result<()> {
+async fn serve_until_signal(mut options: Options, store: StoreSetup) -> Result<()> {
     let began = Instant::now();
     let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
-    let prefix = store.prefix.clone();
-    let storage = EtcdStorage::remote(&endpoints, store)
-        .with_context(|| format!("--etcd-servers={}", endpoints.join(",")))?;
-    let storage: Arc<dyn Storage> = match encryption {
-        None => Arc::new(storage),
-        Some(Encryption { configuration, reload_path }) => {
-            let storage = serve::encrypted(Arc::new(storage), &prefix, configuration);
-            if storage.start().await || reload_path.is_some() {
-                options.kms_check = Some(storage.clone());
-            }
-            if let Some(path) = reload_path {
-                tokio::spawn(storage.clone().follow(path));
-            }
-            Arc::new(storage)
-        }
-    };
+    let storage = store.connect(&mut options).await?;
     // Client connections must not use up the file descriptors that the connections to the store
     // need.
     options.connections_max = options.connections_max.min(file_limit::connections_max());
@@ -254,7 +213,7 @@ mod tests {
                     --service-cluster-ip-range=10.1.0.0/16 --service-account-issuer=x \
                     --event-ttl=1h --v=2";
         let setup = read(line).expect("valid");
-        assert_eq!(setup.endpoints.len(), 2);
+        assert_eq!(setup.store.endpoints.len(), 2);
         assert_eq!(setup.options.address.to_string(), "127.0.0.1:7443");
         assert_eq!(setup.options.service_cidr, "10.1.0.0/16");
         assert_eq!(setup.options.authorization.len(), 2);

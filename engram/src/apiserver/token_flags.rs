@@ -56,7 +56,7 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> 
         audiences: given.list("api-audiences"),
         signing_key: given.last("service-account-signing-key-file").map(Into::into),
         keys: given.all("service-account-key-file").iter().map(Into::into).collect(),
-        keys_url: given.last("service-account-jwks-uri").map(str::to_owned),
+        keys_url: given.non_empty("service-account-jwks-uri").map(str::to_owned),
         lookup: given.is_on("service-account-lookup", true),
         extend: given.is_on("service-account-extend-token-expiration", true),
         seconds_max: seconds_max(given)?,

@@ -1,7 +1,7 @@
 //! Parses the flags of Kubernetes components, using a table that says how each flag is treated.
 //!
 //! Invariants: a flag that is not in the table fails the startup; a flag that promises a protection
-//! which Engram lacks is either rejected, or produces a warning that names the missing protection.
+//! which Engram lacks produces a warning that names the missing protection.
 //! Must not know: what a value is used for.
 
 use std::collections::BTreeMap;
@@ -24,8 +24,6 @@ pub(crate) enum Treatment {
         /// The flag value that requests no protection, and so produces no warning.
         harmless: &'static str,
     },
-    /// The flag fails the startup. The text gives the reason.
-    Rejected(&'static str),
 }
 
 /// One entry in a component's flag table.
@@ -58,11 +56,6 @@ pub(crate) const fn not_enforced(
     Flag { name, is_switch: false, treatment: Treatment::NotEnforced { consequence, harmless } }
 }
 
-/// Declares a flag that fails the startup.
-pub(crate) const fn rejected(name: &'static str, reason: &'static str) -> Flag {
-    Flag { name, is_switch: false, treatment: Treatment::Rejected(reason) }
-}
-
 impl Flag {
     /// Marks the flag as a boolean that needs no value.
     pub(crate) const fn switch(self) -> Flag {
@@ -79,17 +72,26 @@ pub(crate) struct GivenFlags {
 }
 
 impl GivenFlags {
-    /// Parses `--name=value`, `--name value` and `--switch`. *Errors*: a message for the user.
+    /// Parses `--name=value`, `--name value`, `--switch` and `-v2`. Compat: an underscore in a name
+    /// stands for a dash. *Errors*: a message for the user.
     pub(crate) fn read(args: &[String], tables: &[&'static [Flag]]) -> Result<Self> {
         let mut given = GivenFlags::default();
         let mut args = args.iter();
         while let Some(arg) = args.next() {
+            // Compat: the programs of Kubernetes skip empty arguments, which templates leave.
+            if arg.is_empty() {
+                continue;
+            }
             let stripped = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
             let Some(arg) = stripped else { bail!("{arg:?} is not a flag") };
             let (name, value) = match arg.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
-                None => (arg, None),
+                None => match arg.strip_prefix('v').filter(|level| level.parse::<u32>().is_ok()) {
+                    Some(level) => ("v", Some(level.to_owned())),
+                    None => (arg, None),
+                },
             };
+            let name = &name.replace('_', "-");
             let all = || tables.iter().flat_map(|table| table.iter());
             let Some(flag) = all().find(|flag| flag.name == name) else {
                 let hint = nearest(name, all().map(|flag| flag.name));
@@ -122,10 +124,6 @@ impl GivenFlags {
         };
         match flag.treatment {
             Treatment::Honoured(_) => self.values.entry(name).or_default().push(value),
-            Treatment::Rejected(_) if flag.is_switch && value == "false" => {}
-            Treatment::Rejected(reason) => {
-                bail!("--{name} cannot be used: {reason}");
-            }
             Treatment::Ignored(reason) => {
                 self.warnings.push(format!("--{name} has no effect: {reason}"));
             }
@@ -201,12 +199,10 @@ pub(crate) fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
             Treatment::NotEnforced { consequence, .. } => {
                 text.push_str(&format!("  --{}\n        NOT ENFORCED: {consequence}\n", flag.name));
             }
-            Treatment::Ignored(_) | Treatment::Rejected(_) => {}
+            Treatment::Ignored(_) => {}
         }
     }
-    text.push_str(
-        "\nOther flags of the Kubernetes component are ignored with a warning, or rejected.\n",
-    );
+    text.push_str("\nOther flags of the Kubernetes component are ignored with a warning.\n");
     text
 }
 
@@ -217,7 +213,7 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
         "# Flags of `engram apiserver` and `engram controllers`\n\n\
          Generated from the tables in `engram/src`; a test compares them. A flag has the name\n\
          that it has in Kubernetes, or is specific to Engram. An ignored flag causes one\n\
-         warning; a refused or unlisted flag makes the startup fail. A switch\n\
+         warning; an unlisted flag makes the startup fail. A switch\n\
          without a value means true. Defaults are in parentheses.\n\n\
          **Not enforced** means: the flag is accepted, but the protection that it promises is\n\
          missing. A warning is logged at each start. Do not rely on such a flag.\n",
@@ -230,7 +226,6 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
             let (state, note) = match flag.treatment {
                 Treatment::Honoured(description) => ("honoured", description),
                 Treatment::Ignored(reason) => ("ignored", reason),
-                Treatment::Rejected(reason) => ("refused", reason),
                 Treatment::NotEnforced { consequence, .. } => ("**not enforced**", consequence),
             };
             let switch = if flag.is_switch { ", a switch" } else { "" };
@@ -261,7 +256,6 @@ mod tests {
         supported("name", "what it is called"),
         supported("on", "whether").switch(),
         ignored("old", "nothing needs it"),
-        rejected("secret", "it would not be kept"),
         not_enforced("lock", "open", "access is not limited"),
         not_enforced("alarm", "false", "no alert is sent").switch(),
     ];
@@ -299,7 +293,6 @@ mod tests {
             ("--name", "flag needs an argument: --name"),
             ("word", "\"word\" is not a flag"),
             ("--on=maybe", "invalid argument \"maybe\" for --on: true or false"),
-            ("--secret=x", "--secret cannot be used: it would not be kept"),
         ];
         for (line, wanted) in table {
             assert_eq!(read(line).expect_err(line).to_string(), wanted, "{line}");

@@ -42,7 +42,7 @@ impl Component {
                 bail!("--logging-format must be text or json, not {other:?}");
             }
         };
-        let level = match given.parsed::<u8>("v")? {
+        let level = match given.parsed::<u32>("v")? {
             Some(4..) => "debug",
             _ => "info",
         };

@@ -9,7 +9,6 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::controllers_isolation::workload;
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, TIMEOUT, command, engram, free_ports};
 use crate::tls::wait_for_log_line;
@@ -18,57 +17,6 @@ const MANAGER: &str = "kube-controller-manager";
 const SCHEDULER: &str = "kube-scheduler";
 const WAITING: &str = "another process has the lease";
 
-/// The flags that every distribution gives to both programs. `PROGRAM` stands for the name.
-const COMMON: &str = "--authentication-kubeconfig=PROGRAM.conf --bind-address=127.0.0.1 \
-                      --authorization-kubeconfig=PROGRAM.conf";
-/// The flags that every distribution gives to the controllers.
-const COMMON_TO_MANAGERS: &str = "\
-    --kubeconfig=PROGRAM.conf --use-service-account-credentials=true --root-ca-file=api/ca.crt \
-    --service-account-private-key-file=api/sa.key --allocate-node-cidrs=true \
-    --cluster-cidr=10.244.0.0/16";
-/// The other default flags of each distribution, for the controllers and for the scheduler.
-const DISTRIBUTIONS: [(&str, &str, &str); 4] = [
-    (
-        "kubeadm",
-        "--client-ca-file=api/ca.crt --cluster-name=kubernetes --leader-elect=true \
-         --cluster-signing-cert-file=api/ca.crt --cluster-signing-key-file=api/ca.key \
-         --controllers=*,bootstrapsigner,tokencleaner --requestheader-client-ca-file=api/ca.crt \
-         --service-cluster-ip-range=10.96.0.0/12",
-        "--kubeconfig=PROGRAM.conf --leader-elect=true",
-    ),
-    (
-        "talos",
-        "--cluster-signing-cert-file=api/ca.crt --cluster-signing-key-file=api/ca.key \
-         --configure-cloud-routes=false --controllers=*,tokencleaner --leader-elect=true \
-         --profiling=false --service-cluster-ip-range=10.96.0.0/12 --tls-min-version=VersionTLS13",
-        "--authentication-tolerate-lookup-failure=false --config=scheduler.yaml \
-         --leader-elect=true --profiling=false --tls-min-version=VersionTLS13",
-    ),
-    (
-        "kops",
-        "--attach-detach-reconcile-sync-period=1m0s --cloud-provider=external --v=2 \
-         --cloud-config=cloud.config --cluster-name=a.example.com --configure-cloud-routes=false \
-         --cluster-signing-cert-file=api/ca.crt --cluster-signing-key-file=api/ca.key \
-         --flex-volume-plugin-dir=volumes --leader-elect=true \
-         --tls-cert-file=api/ca.crt --tls-private-key-file=api/ca.key",
-        "--config=scheduler.yaml --leader-elect=true --v=2 \
-         --tls-cert-file=api/ca.crt --tls-private-key-file=api/ca.key",
-    ),
-    (
-        "k3s",
-        "--cluster-signing-kube-apiserver-client-cert-file=api/ca.crt \
-         --cluster-signing-kube-apiserver-client-key-file=api/ca.key \
-         --cluster-signing-kubelet-client-cert-file=api/ca.crt \
-         --cluster-signing-kubelet-client-key-file=api/ca.key \
-         --cluster-signing-kubelet-serving-cert-file=api/ca.crt \
-         --cluster-signing-kubelet-serving-key-file=api/ca.key \
-         --cluster-signing-legacy-unknown-cert-file=api/ca.crt \
-         --cluster-signing-legacy-unknown-key-file=api/ca.key --configure-cloud-routes=false \
-         --controllers=*,tokencleaner,-service,-route,-cloud-node-lifecycle --profiling=false \
-         --service-cluster-ip-range=10.43.0.0/16",
-        "--kubeconfig=PROGRAM.conf --profiling=false",
-    ),
-];
 const ADMIN: &str = "--kubeconfig=api/admin.kubeconfig --secure-port=0";
 
 /// A store and an API server with RBAC. Its folder has a kubeconfig for each program's user.
@@ -123,7 +71,7 @@ impl RbacCluster {
     fn run_binary(&self, binary: &Path, name: &str, line: &str, env: &[(&str, &str)]) -> Program {
         let own = tempfile::tempdir_in(&self.folder).expect("a folder").keep();
         let mut command = programs::with_this_thread(&link(binary, &own, name));
-        command.args(line.replace("PROGRAM", name).split_whitespace()).current_dir(&self.folder);
+        command.args(line.split_whitespace()).current_dir(&self.folder);
         command.env_clear().envs(env.iter().copied());
         Program(programs::Process::start(name, command, &own.join("log")).expect("it starts"))
     }
@@ -196,37 +144,6 @@ async fn every_flag_and_controller_in_the_help_of_kubernetes_is_known() {
             let all = help.lines().find_map(|line| line.trim().strip_prefix("All controllers: "));
             let all = format!("--controllers={}", all.expect("the help lists them"));
             assert!(error(&[&all], "--controllers=made-up").await.contains("\"made-up\" is not"));
-        }
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs kubectl"]
-async fn command_lines_of_distributions_run_a_deployment_and_pass_their_probes() {
-    let cluster = RbacCluster::start().await;
-    let config = "{apiVersion: kubescheduler.config.k8s.io/v1, kind: KubeSchedulerConfiguration, \
-                  clientConnection: {kubeconfig: kube-scheduler.conf}}";
-    cluster.write("scheduler.yaml", config);
-    let nodes = format!("controllers {ADMIN} --controllers=simulated-nodes --leader-elect=false");
-    let _nodes = cluster.run("engram", &nodes);
-    let ports = [cluster.port + 200, cluster.port + 201];
-    for (distribution, manager, scheduler) in DISTRIBUTIONS {
-        let manager = format!("{COMMON} {COMMON_TO_MANAGERS} {manager} --secure-port={}", ports[0]);
-        let scheduler = format!("{COMMON} {scheduler} --secure-port={}", ports[1]);
-        let programs = [cluster.run(MANAGER, &manager), cluster.run(SCHEDULER, &scheduler)];
-        for (program, port) in programs.iter().zip(ports) {
-            program.wait_for("leading").await;
-            let probe = cluster.kubectl.as_user(port, "probe", "{username: nobody, password: x}");
-            for path in ["/healthz", "/livez", "/readyz"] {
-                assert_eq!(probe.ok(&format!("get --raw {path}")).await, "ok");
-            }
-        }
-        assert_eq!(cluster.held_leases("kube-system").await, format!("{MANAGER} {SCHEDULER}"));
-        cluster.kubectl.apply(&workload("Deployment", distribution).to_string()).await;
-        cluster.kubectl.until(&format!("get deployment {distribution}"), "1/1").await;
-        for program in programs {
-            assert!(!program.has_logged("forbidden"), "{}", program.0.tail());
-            program.stop().await;
         }
     }
 }

@@ -273,7 +273,7 @@ async fn missing_or_invalid_flags_are_reported() {
     let table: [(&[&str], &str); 4] = [
         (&["apiserver"], "--etcd-servers must be specified"),
         (&["apiserver", "--etcd-server=x"], "did you mean --etcd-servers?"),
-        (&["apiserver", "--etcd-servers=a", "--tls-sni-cert-key=x"], "cannot be used"),
+        (&["apiserver", "--etcd-servers=a", "--tls-sni-cert-key=x"], "expected comma separated"),
         (&["controllers"], "--kubeconfig or --master must be specified"),
     ];
     for (args, wanted) in table {

@@ -40,6 +40,8 @@ pub struct RegistryOptions {
     pub seams: Seams,
     /// The issuer of service account tokens. `None` if no tokens are issued.
     pub issuer: Option<Arc<Issuer>>,
+    /// The key prefixes of the resources that are not in the main store, each with its store.
+    pub other_stores: Vec<(String, Arc<dyn Storage>)>,
 }
 
 /// A function that validates an object, given its API group and kind. Unlike the rules of a kind,
@@ -89,10 +91,11 @@ impl Registry {
             "" => None,
             cidr => Some(ServiceRanges::parse(cidr)?),
         };
-        let RegistryOptions { seams, issuer, node_ports, policy, .. } = options;
+        let RegistryOptions { other_stores, seams, issuer, node_ports, policy, .. } = options;
         Ok(Arc::new(Self {
             kinds,
             storage,
+            other_stores,
             seams,
             service_ranges,
             node_ports,
@@ -189,10 +192,12 @@ impl Registry {
         })
     }
 
-    /// Notifies all caches that the history has been compacted up to `revision`.
-    pub fn record_compaction(&self, revision: Revision) {
+    /// Notifies the caches of a store that its history has been compacted up to `revision`.
+    pub fn record_compaction(&self, store: &Arc<dyn Storage>, revision: Revision) {
         for resource in self.catalogue.load().resources() {
-            if let Some(cache) = resource.slot.get() {
+            if let Some(cache) = resource.slot.get()
+                && Arc::ptr_eq(self.store_for(&resource.folder), store)
+            {
                 cache.record_compaction(revision);
             }
         }
@@ -203,10 +208,24 @@ impl Registry {
         self.storage.as_ref()
     }
 
+    /// Returns the store that holds a key.
+    pub fn store_for(&self, key: &str) -> &Arc<dyn Storage> {
+        let other = self.other_stores.iter().find(|(folder, _)| key.starts_with(folder));
+        other.map_or(&self.storage, |(_, store)| store)
+    }
+
+    /// Returns all stores. Each store has its own sequence of revisions.
+    pub fn stores(&self) -> impl Iterator<Item = &Arc<dyn Storage>> {
+        [&self.storage].into_iter().chain(self.other_stores.iter().map(|(_, store)| store))
+    }
+
     /// Returns the storage that presents a resource's objects in that resource's stored version.
     pub(crate) fn storage_of(&self, resource: &ServedResource) -> Arc<dyn Storage> {
-        let inner =
-            MeasuredStorage::wrap(Arc::clone(&self.storage), &resource.stored.0, resource.plural());
+        let inner = MeasuredStorage::wrap(
+            Arc::clone(self.store_for(&resource.folder)),
+            &resource.stored.0,
+            resource.plural(),
+        );
         match resource.custom.as_ref().filter(|rules| rules.versions.has_several_versions()) {
             Some(rules) => Arc::new(VersionStorage { inner, rules: Arc::clone(rules) }),
             None => inner,

@@ -82,7 +82,7 @@ impl Registry {
             ));
         }
         if !options.dry_run {
-            let deleted = self.storage().delete_if(&stored.key, stored.revision).await;
+            let deleted = self.store_for(&stored.key).delete_if(&stored.key, stored.revision).await;
             let deleted =
                 deleted.map_err(|error| errors::from_storage_error(resource, "delete", &error))?;
             if !matches!(deleted, WriteOutcome::Done { .. }) {

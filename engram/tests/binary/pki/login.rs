@@ -158,7 +158,7 @@ impl LoginRig {
     }
 }
 
-fn acceptor(ca: &Issuer) -> TlsAcceptor {
+pub(super) fn acceptor(ca: &Issuer) -> TlsAcceptor {
     let certificates = |text: &str| pem::certificates(text.as_bytes()).expect("PEM");
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates(&ca.pair.certificate));

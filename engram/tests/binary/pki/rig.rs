@@ -97,6 +97,16 @@ impl Rig {
 
 /// Opens a TLS connection. Without `ca`, any server is accepted.
 pub(super) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> TlsStream<TcpStream> {
+    dial_name("127.0.0.1", port, ca, user).await
+}
+
+/// Like [`dial`], but asks the local server for the certificate of another name.
+pub(super) async fn dial_name(
+    name: &'static str,
+    port: u16,
+    ca: Option<&str>,
+    user: Option<&Pair>,
+) -> TlsStream<TcpStream> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let trust = match ca.map(|ca| pem::certificates(ca.as_bytes()).expect("PEM")) {
         None => ServerTrust::anyone(Arc::clone(&provider)),
@@ -116,7 +126,7 @@ pub(super) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> Tl
     };
     let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the port is open");
     socket.set_nodelay(true).expect("set");
-    let name = "127.0.0.1".try_into().expect("a name");
+    let name = name.try_into().expect("a name");
     TlsConnector::from(Arc::new(config)).connect(name, socket).await.expect("the server is trusted")
 }
 

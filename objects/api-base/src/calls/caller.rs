@@ -1,6 +1,7 @@
 //! Sends outgoing HTTPS requests over pooled connections.
 //!
-//! Invariant: destinations that differ in server name or CA bundle never share a connection.
+//! Invariant: destinations that differ in server name, CA bundle or network never share a
+//! connection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use rustls::pki_types::ServerName;
 use rustls::sign::CertifiedKey;
 
 use super::connector::CallConnector;
-use super::{CallBody, CallError, Destination, FindEndpoint, host_and_port, trust};
+use super::{CallBody, CallError, Destination, EgressNetwork, FindEndpoint, host_and_port, trust};
 
 /// The maximum number of servers for which connections are pooled. Compat: the same limit as in
 /// kube-apiserver.
@@ -57,7 +58,7 @@ pub struct CallResponse {
 /// An HTTPS client that keeps a connection pool for each server.
 #[derive(Default)]
 pub struct Caller {
-    clients: Mutex<HashMap<(Bytes, String), HttpsClient>>,
+    clients: Mutex<HashMap<(Bytes, String, EgressNetwork), HttpsClient>>,
 }
 
 impl std::fmt::Debug for Caller {
@@ -96,11 +97,11 @@ impl Caller {
 
     /// Returns the pooled client for a destination, creating it if necessary.
     fn client(&self, to: &Destination) -> Result<HttpsClient, CallError> {
-        let key = (to.ca_bundle().clone(), to.server_name());
+        let key = (to.ca_bundle().clone(), to.server_name(), to.network());
         if let Some(client) = self.clients.lock().get(&key) {
             return Ok(client.clone());
         }
-        let client = https_client(trust::client_config(&key.0)?, &key.1)?;
+        let client = https_client(trust::client_config(&key.0)?, &key.1, key.2)?;
         let mut clients = self.clients.lock();
         if clients.len() >= SERVERS_MAX {
             // Calls in progress keep their clients, and later calls reconnect.
@@ -124,11 +125,15 @@ impl UrlClient {
         ca_bundle: Option<&[u8]>,
         identity: Option<Arc<CertifiedKey>>,
         server_name: Option<&str>,
+        network: EgressNetwork,
     ) -> Result<Self, CallError> {
         let tls = trust::config(ca_bundle.map(trust::read_bundle).transpose()?, identity);
         Ok(Self(match server_name {
-            Some(name) => https_client(tls, name)?,
-            None => pool(CallConnector { tls, server: None, timeout: CONNECT_TIMEOUT }, IDLE_MAX),
+            Some(name) => https_client(tls, name, network)?,
+            None => pool(
+                CallConnector { tls, server: None, network, timeout: CONNECT_TIMEOUT },
+                IDLE_MAX,
+            ),
         }))
     }
 
@@ -172,10 +177,17 @@ async fn exchange(
 }
 
 /// Creates a connection pool for a server whose certificate must be valid for `name`.
-pub(super) fn https_client(tls: Arc<ClientConfig>, name: &str) -> Result<HttpsClient, CallError> {
+pub(super) fn https_client(
+    tls: Arc<ClientConfig>,
+    name: &str,
+    network: EgressNetwork,
+) -> Result<HttpsClient, CallError> {
     let server = ServerName::try_from(name.to_owned())
         .map_err(|error| CallError::Setup(format!("{name}: {error}")))?;
-    Ok(pool(CallConnector { tls, server: Some(server), timeout: CONNECT_TIMEOUT }, IDLE_MAX))
+    Ok(pool(
+        CallConnector { tls, server: Some(server), network, timeout: CONNECT_TIMEOUT },
+        IDLE_MAX,
+    ))
 }
 
 /// Creates a connection pool that keeps up to `idle_max` idle connections per address.

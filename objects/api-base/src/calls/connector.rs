@@ -14,11 +14,12 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use socket2::{SockRef, TcpKeepalive};
-use tokio::net::TcpStream;
+use socket2::TcpKeepalive;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::either::Either;
+
+use super::egress::{EgressNetwork, EgressStream};
 
 /// TCP keepalive settings that detect a dead peer on an idle connection in less than three minutes.
 pub const TCP_KEEPALIVE: TcpKeepalive =
@@ -30,6 +31,7 @@ pub(super) struct CallConnector {
     pub(super) tls: Arc<ClientConfig>,
     /// The name to verify the certificate against. `None` uses the host of the URI.
     pub(super) server: Option<ServerName<'static>>,
+    pub(super) network: EgressNetwork,
     pub(super) timeout: Duration,
 }
 
@@ -44,14 +46,12 @@ impl tower::Service<Uri> for CallConnector {
 
     fn call(&mut self, to: Uri) -> Self::Future {
         let (tls, server) = (TlsConnector::from(Arc::clone(&self.tls)), self.server.clone());
-        let timeout = self.timeout;
+        let (network, timeout) = (self.network, self.timeout);
         let connect = async move {
             let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
             let is_plain = to.scheme_str() == Some("http");
             let port = to.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-            let tcp = TcpStream::connect((host, port)).await?;
-            tcp.set_nodelay(true)?;
-            SockRef::from(&tcp).set_tcp_keepalive(&TCP_KEEPALIVE)?;
+            let tcp = network.connect(host, port).await?;
             if is_plain {
                 return Ok(CallConnection(TokioIo::new(Either::Right(tcp))));
             }
@@ -64,7 +64,7 @@ impl tower::Service<Uri> for CallConnector {
 }
 
 /// An outgoing connection, either TLS or plain TCP.
-pub(super) struct CallConnection(TokioIo<Either<TlsStream<TcpStream>, TcpStream>>);
+pub(super) struct CallConnection(TokioIo<Either<TlsStream<EgressStream>, EgressStream>>);
 
 impl Connection for CallConnection {
     fn connected(&self) -> Connected {

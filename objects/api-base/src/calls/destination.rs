@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use url::Url;
 
-use super::CallError;
+use super::{CallError, EgressNetwork};
 
 /// The default port for an HTTPS URL.
 const HTTPS_PORT: u16 = 443;
@@ -85,6 +85,13 @@ impl Destination {
 
     pub(super) fn authority(&self) -> &str {
         &self.authority
+    }
+
+    pub(super) fn network(&self) -> EgressNetwork {
+        match self.target {
+            CallTarget::Host(..) => EgressNetwork::ControlPlane,
+            CallTarget::Service(_) => EgressNetwork::Cluster,
+        }
     }
 
     pub(super) fn path(&self) -> &str {

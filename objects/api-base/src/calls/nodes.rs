@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 
 use super::caller::{CONNECT_TIMEOUT, HttpsClient, IDLE_MAX, pool};
 use super::connector::CallConnector;
-use super::{CallBody, CallError, trust};
+use super::{CallBody, CallError, EgressNetwork, trust};
 
 /// The kind of server that listens at an address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,7 +56,8 @@ impl NodeCaller {
             let cas = ca.is_some().then(|| reader.read_cas(ca.as_slice())).transpose()?;
             let identity =
                 client.as_ref().map(|it| reader.read_pair(it)).transpose()?.map(Arc::new);
-            let connector = |tls, timeout| CallConnector { tls, server: None, timeout };
+            let network = EgressNetwork::Cluster;
+            let connector = |tls, timeout| CallConnector { tls, server: None, network, timeout };
             Ok::<_, FileError>(NodePools {
                 kubelets: pool(connector(trust::config(cas, identity.clone()), timeout), IDLE_MAX),
                 unverified_kubelets: pool(connector(trust::config(None, identity), timeout), 0),

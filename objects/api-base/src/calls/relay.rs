@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 
 use super::caller::{HttpsClient, https_client};
-use super::{CallBody, CallError, FindEndpoint, ServicePort, host_and_port, trust};
+use super::{CallBody, CallError, EgressNetwork, FindEndpoint, ServicePort, host_and_port, trust};
 
 /// The proxy client for one Service.
 #[derive(Debug)]
@@ -54,7 +54,8 @@ impl Relay {
             return Ok(pool.client.clone());
         }
         let name = format!("{}.{}.svc", self.service.name, self.service.namespace);
-        let client = https_client(trust::config(self.cas.clone()?, identity.clone()), &name)?;
+        let tls = trust::config(self.cas.clone()?, identity.clone());
+        let client = https_client(tls, &name, EgressNetwork::Cluster)?;
         Ok(pool.insert(RelayPool { identity, client }).client.clone())
     }
 

@@ -93,7 +93,8 @@ impl EncryptionConfiguration {
 
 fn check_type(value: &Value) -> Result<(), InvalidEncryption> {
     let [version, kind] = ["apiVersion", "kind"].map(|it| value[it].as_str().unwrap_or_default());
-    if (version, kind) == (API_VERSION, KIND) {
+    // Compat: kube-apiserver still reads the kind's first name, which many installers write.
+    if matches!((version, kind), (API_VERSION, KIND) | ("v1", "EncryptionConfig")) {
         return Ok(());
     }
     for (name, given) in [("Kind", kind), ("apiVersion", version)] {

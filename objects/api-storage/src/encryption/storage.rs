@@ -150,6 +150,12 @@ impl EncryptedStorage {
         EncryptedStorage { inner, encryptor }
     }
 
+    /// Wraps another storage, which shares the encryption rules of this one.
+    #[must_use]
+    pub fn wrap_another(&self, inner: Arc<dyn Storage>) -> Self {
+        EncryptedStorage { inner, encryptor: self.encryptor.clone() }
+    }
+
     /// Connects to the configured KMS plugins, and returns whether there are any. A plugin that
     /// does not respond is retried in the background.
     pub async fn start(&self) -> bool {

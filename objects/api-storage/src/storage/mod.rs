@@ -6,7 +6,7 @@
 //!   `/registry/pods/default/web` is `/pods/default/web` here.
 //! - A write happens only when the key is still at the revision the caller names; nothing is
 //!   written blindly, and a write whose outcome is unknown is reported as such and never repeated.
-//! - Revisions come from the store: one sequence for all resources, shared by all API servers.
+//! - Revisions come from the store: one sequence for its resources, shared by all API servers.
 //! - A watch delivers every change from its first revision on, once, in order, or ends with an
 //!   error.
 //!
@@ -115,4 +115,10 @@ pub trait Storage: Send + Sync + 'static {
         &self,
         known: CompactionRound,
     ) -> Result<CompactionRound, StorageError>;
+}
+
+impl std::fmt::Debug for dyn Storage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Storage")
+    }
 }

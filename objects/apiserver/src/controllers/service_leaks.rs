@@ -108,7 +108,10 @@ async fn free_if_unused(registry: &Registry, address: &Value) -> Result<(), Stat
     if is_used || object::text(&current.value, "uid") != object::text(address, "uid") {
         return Ok(());
     }
-    let deleted = registry.storage().delete_if(&addresses.key("", name), current.revision).await;
+    let deleted = registry
+        .store_for(&addresses.folder)
+        .delete_if(&addresses.key("", name), current.revision)
+        .await;
     deleted.map_err(|error| errors::from_storage_error(&addresses, "delete", &error))?;
     tracing::info!(address = name, "freed a cluster address that no Service has");
     Ok(())

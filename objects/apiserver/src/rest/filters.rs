@@ -60,8 +60,14 @@ impl ApiState {
         presented: Arc<ClientCertificates>,
         early: Option<EarlyResponse>,
     ) -> HttpResponse {
+        let admitted = self.draining.admit(&request);
         let (head, mut body) = request.into_parts();
-        let response = sli::track(pin!(self.run_filters(head, &mut body, &presented, early))).await;
+        let response = match admitted {
+            Ok(_running) => {
+                sli::track(pin!(self.run_filters(head, &mut body, &presented, early))).await
+            }
+            Err(rejection) => *rejection,
+        };
         // An HTTP/2 stream whose request is not fully read is reset, often before its response is
         // sent. Without draining, a client that is rejected early would not see the reason.
         drain(&mut body).await;

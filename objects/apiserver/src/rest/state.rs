@@ -40,6 +40,7 @@ pub(crate) struct ApiState {
     pub(crate) address: String,
     /// The token that is cancelled when the server stops, which ends watches.
     pub(crate) shutdown: CancellationToken,
+    pub(crate) draining: Arc<super::Draining>,
 }
 
 impl std::fmt::Debug for ApiState {

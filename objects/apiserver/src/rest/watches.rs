@@ -17,6 +17,7 @@ use schema::Value;
 use schema::typed::normalize;
 use serde_json::json;
 
+use super::draining::WatchExit;
 use super::metrics::GaugeGuard;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
@@ -58,6 +59,7 @@ pub(crate) async fn handle(
         watcher,
         writer: EventWriter::new(request, form)?,
         is_done: false,
+        exit: state.draining.register_watch(),
         _counted: state.metrics.track_watch(),
     };
     if let Some(upgrade) = websocket::upgrade_of(info) {
@@ -73,6 +75,7 @@ struct WatchLines {
     watcher: Watcher,
     writer: EventWriter,
     is_done: bool,
+    exit: WatchExit,
     _counted: GaugeGuard,
 }
 
@@ -90,7 +93,7 @@ impl WatchLines {
             return None;
         }
         let first = tokio::select! {
-            () = self.state.shutdown.cancelled() => return None,
+            () = self.exit.wait(&self.state.shutdown) => return None,
             event = self.watcher.next() => event?,
         };
         Some(self.line(first))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_storage::storage::{Compactor, Storage};
+use futures::future::{join_all, try_join_all};
 use registry::Registry;
 
 use super::bootstrap;
@@ -16,17 +17,17 @@ use crate::rest::{ApiState, ProcessInfo, StartupStep};
 /// The interval and the timeout of the store's health probe.
 const STORE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Takes turns with other API servers at compacting the store, and notifies the caches.
-pub(super) async fn run_compactor(
-    registry: Arc<Registry>,
-    storage: Arc<dyn Storage>,
-    interval: Option<Duration>,
-) {
+/// Takes turns with other API servers at compacting each store, and notifies the caches.
+pub(super) async fn run_compactors(registry: Arc<Registry>, interval: Option<Duration>) {
     let Some(interval) = interval else { return };
-    let compactor = Compactor::start(storage, interval);
+    join_all(registry.stores().map(|store| run_compactor(&registry, store, interval))).await;
+}
+
+async fn run_compactor(registry: &Registry, store: &Arc<dyn Storage>, interval: Duration) {
+    let compactor = Compactor::start(Arc::clone(store), interval);
     let mut compacted = compactor.compacted();
     while compacted.changed().await.is_ok() {
-        registry.record_compaction(*compacted.borrow_and_update());
+        registry.record_compaction(store, *compacted.borrow_and_update());
     }
 }
 
@@ -90,12 +91,13 @@ async fn complete(step: &StartupStep, ready: tokio::sync::oneshot::Receiver<()>)
     }
 }
 
-/// Periodically probes the store and updates its health check.
-pub(super) async fn probe_store(storage: Arc<dyn Storage>, step: Arc<StartupStep>) {
+/// Periodically probes the stores and updates their health check.
+pub(super) async fn probe_stores(registry: Arc<Registry>, step: Arc<StartupStep>) {
     let mut pulse = tokio::time::interval(STORE_PROBE_INTERVAL);
     loop {
         pulse.tick().await;
-        match tokio::time::timeout(STORE_PROBE_INTERVAL, storage.current_revision()).await {
+        let probes = try_join_all(registry.stores().map(|store| store.current_revision()));
+        match tokio::time::timeout(STORE_PROBE_INTERVAL, probes).await {
             Ok(Ok(_)) => step.done(),
             Ok(Err(error)) => step.undone(&error.to_string()),
             Err(_) => step.undone("the store is not responding"),

@@ -18,6 +18,12 @@ pub fn encrypted(
     prefix: &str,
     configuration: EncryptionConfiguration,
 ) -> EncryptedStorage {
+    EncryptedStorage::new(storage, prefix, list_store_folders(), configuration)
+}
+
+/// Returns the key prefix of each built-in resource.
+#[must_use]
+pub fn list_store_folders() -> Vec<StoreFolder> {
     let catalogue = Catalogue::built_in(Schema::builtin(), KINDS);
     let catalogue = catalogue.expect("built-in paths are unique");
     let folders = catalogue.resources().iter().map(|resource| StoreFolder {
@@ -25,7 +31,7 @@ pub fn encrypted(
         group: resource.stored.0.to_string(),
         resource: resource.plural().to_owned(),
     });
-    EncryptedStorage::new(storage, prefix, folders.collect(), configuration)
+    folders.collect()
 }
 
 /// A server whose KMS plugin fails is not ready. Restarting it would not help, so it stays live.

@@ -94,6 +94,9 @@ impl ServerIdentity {
     pub(super) fn expiries(&self, options: &Options, nodes: &NodeCaller) -> CertificateExpiries {
         let mut all = CertificateExpiries::default();
         all.add("client", "server", &self.serving);
+        for files in &options.sni_certificates {
+            all.add("client", "server", files);
+        }
         all.add("client", "ca", &self.client_cas.users);
         all.add("front-proxy", "ca", &self.client_cas.proxies);
         all.add("kubelet", "client", &nodes.pools);

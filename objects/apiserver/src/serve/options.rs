@@ -9,12 +9,14 @@ use admission::AdmissionOptions;
 use api_base::access::abac::AbacPolicies;
 use api_base::access::issuer::TokenOptions;
 use api_storage::encryption::EncryptedStorage;
-use api_storage::storage::EtcdTls;
+use api_storage::storage::{EtcdTls, Storage};
+use credentials::reload::Reloading;
 use registry::PortRange;
 
 use super::authorization::AuthorizationMode;
 use super::front_proxy::FrontProxyOptions;
 use super::kubelets::KubeletOptions;
+use super::sni::SniCertificate;
 use super::tls_limits::TlsLimits;
 use crate::audit::AuditLog;
 use crate::authenticators::oidc::AuthenticationSource;
@@ -31,6 +33,8 @@ pub struct Options {
     pub cert_dir: PathBuf,
     /// The operator's serving certificate and key, used instead of generated ones.
     pub serving: Option<(PathBuf, PathBuf)>,
+    /// The serving certificates for certain server names.
+    pub sni_certificates: Vec<Arc<Reloading<SniCertificate>>>,
     /// The CA file for verifying client certificates.
     pub client_ca: Option<PathBuf>,
     /// The options for extension servers and authenticating proxies.
@@ -39,6 +43,8 @@ pub struct Options {
     pub kubelets: KubeletOptions,
     /// The TLS files used to connect to the store, whose expiry the server reports.
     pub store_tls: EtcdTls,
+    /// The key prefixes of the resources that are not in the main store, each with its store.
+    pub other_stores: Vec<(String, Arc<dyn Storage>)>,
     /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
     /// The OpenID providers whose tokens are accepted.
@@ -83,6 +89,8 @@ pub struct Options {
     pub allow_privileged: bool,
     /// The address at which clients reach the server, if it differs from the listening address.
     pub advertise: Option<IpAddr>,
+    /// The port at which clients reach the server, if it differs from the listening port.
+    pub advertise_port: Option<u16>,
     /// Additional names and addresses for the serving certificate.
     pub names: Vec<String>,
     /// The path of the administrator's kubeconfig. If it is set, the controllers' kubeconfig is
@@ -100,6 +108,10 @@ pub struct Options {
     pub compaction_interval: Option<Duration>,
     /// How long the server keeps serving after it has begun to stop.
     pub shutdown_delay: Duration,
+    /// Whether new requests get 429 after that delay, until the running requests have finished.
+    pub shutdown_retry_after: bool,
+    /// The longest time over which the ends of watches are spread. Zero ends them all at once.
+    pub shutdown_watch_period: Duration,
 }
 
 /// The default connection limit: twenty for each of the 5,000 nodes in the largest cluster that
@@ -115,10 +127,12 @@ impl Options {
             address,
             cert_dir,
             serving: None,
+            sni_certificates: Vec::new(),
             client_ca: None,
             front_proxy: FrontProxyOptions::default(),
             kubelets: KubeletOptions::default(),
             store_tls: EtcdTls::default(),
+            other_stores: Vec::new(),
             token_file: None,
             authentication: None,
             token_webhook: None,
@@ -141,6 +155,7 @@ impl Options {
             node_ports: PortRange::default(),
             allow_privileged: true,
             advertise: None,
+            advertise_port: None,
             names: Vec::new(),
             kubeconfig: None,
             fairness: true,
@@ -148,6 +163,8 @@ impl Options {
             writes_max: 200,
             compaction_interval: Some(COMPACTION_INTERVAL),
             shutdown_delay: Duration::ZERO,
+            shutdown_retry_after: false,
+            shutdown_watch_period: Duration::ZERO,
         }
     }
 }

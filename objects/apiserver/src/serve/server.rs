@@ -101,31 +101,28 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     // Order: bind the port first, so that a second server on the same port fails before it changes
     // anything.
     let (listener, address) = open_port(options.address)?;
+    let public = SocketAddr::new(address.ip(), options.advertise_port.unwrap_or(address.port()));
     let issuance = Issuance::new(&options, ranges.primary, address);
     let identity = ServerIdentity::load(&options, &issuance)?;
     let authenticator = identity.authenticator(&options)?;
-    let tls = ServingTls::new(Arc::clone(&identity.serving), &options.tls)?;
+    let tls = ServingTls::new(Arc::clone(&identity.serving), &options)?;
     let nodes = options.kubelets.caller(&options.cert_dir)?;
     let certificates = identity.expiries(&options, &nodes);
     let issuer =
         Arc::new(Issuer::open(options.tokens.clone(), &token_key_file(&options.cert_dir))?);
     let registry_config = registry_options(&options, Arc::clone(&issuer));
     let kinds = KINDS.with_more_kinds(resource_metrics::KINDS);
-    let registry = Registry::new(kinds, Arc::clone(&storage), registry_config)
+    let registry = Registry::new(kinds, storage, registry_config)
         .map_err(|error| ServeError::Option(error.to_string()))?;
     admission::install(&registry, &options.admission);
     if options.simulated_metrics {
         resource_metrics::serve(&registry);
     }
     let (authenticator, logins) = add_token_checks(authenticator, &options, &registry, &issuer)?;
-    let compacting = background::run_compactor(
-        Arc::clone(&registry),
-        storage.clone(),
-        options.compaction_interval,
-    );
+    let compacting = background::run_compactors(Arc::clone(&registry), options.compaction_interval);
     let authorization = Authorization::open(&options)?;
     let steps = StartupSteps::new(&authorization.modes);
-    let shutdown = ServerShutdown::new(options.shutdown_delay);
+    let shutdown = ServerShutdown::new(&options);
     let health = steps.health(options.kms_check).with(options.more_checks).with(shutdown.health());
     let aggregator = identity.aggregator();
     let state = Arc::new(ApiState {
@@ -143,12 +140,14 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         metrics: ApiMetrics::new(),
         audit: options.audit,
         seats,
-        address: advertised_address(options.advertise, address),
+        address: advertised_address(options.advertise, public),
         shutdown: shutdown.closing.clone(),
+        draining: Arc::clone(&shutdown.draining),
         registry: Arc::clone(&registry),
     });
+    let store = background::probe_stores(Arc::clone(&registry), Arc::clone(&steps.store));
     let following = join(logins, authorization.follow(Arc::clone(&registry)));
-    let assumed = cluster_assumptions(&identity, ranges, options.advertise, address);
+    let assumed = cluster_assumptions(&identity, ranges, options.advertise, public);
     let maintaining =
         bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
     let controllers = background::run_controllers(Arc::clone(&state), steps.clone());
@@ -156,7 +155,6 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let tls = move || tls.config(cas.current());
     let serving = rest::serve(listener, Arc::new(tls), state, options.connections_max);
     let renewing = identity.keep_renewed(issuance);
-    let store = background::probe_store(storage, Arc::clone(&steps.store));
     let beside = Box::pin(join5(controllers, following, store, compacting, renewing));
     let serving = tokio::spawn(run_beside(join(serving, maintaining), beside));
     Ok(Server { address, identity, health, steps, shutdown, serving })
@@ -176,6 +174,7 @@ fn registry_options(options: &Options, issuer: Arc<Issuer>) -> RegistryOptions {
         node_ports: options.node_ports,
         policy: (!options.allow_privileged).then_some::<ClusterPolicy>(privileges::reject),
         issuer: Some(issuer),
+        other_stores: options.other_stores.clone(),
         ..Default::default()
     }
 }

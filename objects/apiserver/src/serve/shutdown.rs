@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::rest::{Health, HealthCheck, SHUTDOWN_CHECK};
+use super::options::Options;
+use crate::rest::{Draining, Health, HealthCheck, SHUTDOWN_CHECK};
 
 /// The state of a server's shutdown.
 #[derive(Debug, Clone)]
@@ -18,11 +19,18 @@ pub(super) struct ServerShutdown {
     pub(super) announced: CancellationToken,
     /// The token that is cancelled when the second phase begins.
     pub(super) closing: CancellationToken,
+    pub(super) draining: Arc<Draining>,
 }
 
 impl ServerShutdown {
-    pub(super) fn new(delay: Duration) -> Self {
-        Self { delay, announced: CancellationToken::new(), closing: CancellationToken::new() }
+    pub(super) fn new(options: &Options) -> Self {
+        let draining = Draining::new(options.shutdown_retry_after, options.shutdown_watch_period);
+        Self {
+            delay: options.shutdown_delay,
+            draining: Arc::new(draining),
+            announced: CancellationToken::new(),
+            closing: CancellationToken::new(),
+        }
     }
 
     /// Returns the readiness check.
@@ -36,7 +44,7 @@ impl ServerShutdown {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
         }
-        self.closing.cancel();
+        self.draining.run(&self.closing).await;
     }
 }
 

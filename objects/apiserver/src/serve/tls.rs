@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 use rustls::{ConfigBuilder, ServerConfig, WantsVerifier};
 
-use super::tls_limits::TlsLimits;
+use super::options::Options;
+use super::sni::ServingCertificates;
 
 /// Provides the TLS configuration for each new connection.
 #[derive(Debug)]
 pub(super) struct ServingTls {
     builder: ConfigBuilder<ServerConfig, WantsVerifier>,
-    certificate: Arc<Reloading<CertifiedKey>>,
+    certificate: Arc<ServingCertificates>,
     /// The most recently built configuration, and the client CAs that it advertises.
     built: Mutex<Option<(ClientCas, Arc<ServerConfig>)>>,
 }
@@ -24,9 +25,11 @@ impl ServingTls {
     /// Creates the provider of TLS configurations. *Errors*: the limits leave no usable cipher
     /// suite.
     pub(super) fn new(
-        certificate: Arc<Reloading<CertifiedKey>>,
-        limits: &TlsLimits,
+        default: Arc<Reloading<CertifiedKey>>,
+        options: &Options,
     ) -> Result<Self, rustls::Error> {
+        let (limits, named) = (&options.tls, options.sni_certificates.clone());
+        let certificate = Arc::new(ServingCertificates { default, named });
         let builder = ServerConfig::builder_with_provider(Arc::new(limits.provider()))
             .with_protocol_versions(&limits.versions())?;
         Ok(ServingTls { builder, certificate, built: Mutex::default() })

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api_base::calls::UrlClient;
+use api_base::calls::{EgressNetwork, UrlClient};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use credentials::handshake::certified_key;
@@ -56,7 +56,8 @@ impl WebhookConnection {
         require(cas.as_ref().is_none_or(|it| !it.is_empty()), "certificate-authority", "is empty")?;
         let cas = (!is_insecure).then(|| cas.unwrap_or_default());
         let name = Some(text(cluster, "tls-server-name")).filter(|name| !name.is_empty());
-        let client = UrlClient::new(cas.as_deref(), files.read_identity(user)?, name);
+        let identity = files.read_identity(user)?;
+        let client = UrlClient::new(cas.as_deref(), identity, name, EgressNetwork::ControlPlane);
         let client = client.map_err(|error| InvalidSetting::new("cluster", error))?;
         Ok(Self { url, authorization: files.read_authorization(user)?, client })
     }

@@ -143,6 +143,11 @@ pub(crate) async fn follow_with<K>(
                 let url = reflector.endpoint.path.as_str();
                 if matches!(error, kube::Error::SerdeError(_)) {
                     tracing::warn!(url, %error, "cannot read an event of a watch");
+                } else if !had_state && status_of(&error) == Some(404) {
+                    tracing::warn!(
+                        url,
+                        "waiting for a resource that the API server does not serve"
+                    );
                 } else {
                     tracing::debug!(url, %error, "watch broke off");
                 }

@@ -5,7 +5,7 @@
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use api_base::calls::UrlClient;
+use api_base::calls::{EgressNetwork, UrlClient};
 use credentials::key_set::KeySet;
 use credentials::reload::FileReader;
 use credentials::token_keys::Method;
@@ -199,10 +199,18 @@ impl JwtEntry {
             "issuer.audienceMatchPolicy",
             "must be MatchAny, or may be empty if there is one audience",
         )?;
-        let is_direct = self.issuer.egress_selector_type.is_empty();
-        require(is_direct, "issuer.egressSelectorType", "is not supported")?;
-        let client = UrlClient::new(Some(self.issuer.certificate_authority.as_bytes()), None, None)
-            .map_err(|error| InvalidSetting::new("issuer.certificateAuthority", error))?;
+        let network = match self.issuer.egress_selector_type.as_str() {
+            "" => EgressNetwork::Direct,
+            "cluster" => EgressNetwork::Cluster,
+            "controlplane" => EgressNetwork::ControlPlane,
+            _ => {
+                let reason = "must be controlplane or cluster";
+                return Err(InvalidSetting::new("issuer.egressSelectorType", reason));
+            }
+        };
+        let client =
+            UrlClient::new(Some(self.issuer.certificate_authority.as_bytes()), None, None, network)
+                .map_err(|error| InvalidSetting::new("issuer.certificateAuthority", error))?;
         let mapping = UserMapping::compile(
             self.claim_mappings,
             self.claim_validation_rules,
@@ -257,7 +265,7 @@ mod tests {
             ("issuer.audiences", json!([""]), "must not be empty"),
             ("issuer.audiences", json!(["a", "b"]), "must be MatchAny"),
             ("issuer.certificateAuthority", json!("x"), "unable to load root certificates"),
-            ("issuer.egressSelectorType", json!("cluster"), "not supported"),
+            ("issuer.egressSelectorType", json!("etcd"), "must be controlplane or cluster"),
             ("claimMappings.username", json!({}), "claim or expression is required"),
             ("claimMappings.username", json!({"claim": "sub"}), "prefix is required"),
             ("claimMappings.username.claim", json!("sub"), "can't both be set"),

@@ -130,7 +130,9 @@ mod tests {
     #[tokio::test]
     async fn concurrent_tokens_with_unknown_keys_share_their_fetches() {
         let server = HttpsServer::start("localhost", |_, _| Reply::Code(500, String::new())).await;
-        let client = UrlClient::new(Some(&server.ca), None, None).expect("a CA");
+        let client =
+            UrlClient::new(Some(&server.ca), None, None, api_base::calls::EgressNetwork::Direct)
+                .expect("a CA");
         let keys = IssuerKeys::new(server.url(""), server.url("/discovery"), client);
         let token = Token::read("e30.e30.").expect("a token");
         let results = futures::future::join_all((0..20).map(|_| keys.verify(&token))).await;

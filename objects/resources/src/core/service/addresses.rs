@@ -227,7 +227,8 @@ pub async fn claim(registry: &Registry, service: &Value, address: &str) -> Resul
         }},
     });
     let bytes = serde_json::to_vec(&object).map_err(Status::internal)?;
-    let written = registry.storage().create(&key, bytes.into(), None).await.map_err(failed)?;
+    let written =
+        registry.store_for(&key).create(&key, bytes.into(), None).await.map_err(failed)?;
     Ok(matches!(written, WriteOutcome::Done { .. }))
 }
 
@@ -270,8 +271,10 @@ async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(),
     let is_owner = parent["name"] == object::text(service, "name")
         && parent["namespace"] == object::text(service, "namespace");
     if is_owner {
-        let deleted =
-            registry.storage().delete_if(&resource.key("", address), current.revision).await;
+        let deleted = registry
+            .store_for(&resource.folder)
+            .delete_if(&resource.key("", address), current.revision)
+            .await;
         deleted.map_err(|error| errors::from_storage_error(&resource, "delete", &error))?;
     }
     Ok(())

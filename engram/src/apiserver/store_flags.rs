@@ -1,0 +1,116 @@
+//! The flags of `engram apiserver` that name its stores and their encryption, and the connections
+//! to those stores.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, bail};
+use api_storage::encryption::EncryptionConfiguration;
+use api_storage::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
+use apiserver::serve::{self, Options};
+use credentials::reload::PairFiles;
+
+use crate::component::flags::GivenFlags;
+
+const OVERRIDES: &str = "etcd-servers-overrides";
+const RELOAD: &str = "encryption-provider-config-automatic-reload";
+/// The groups that always use the main store. Compat: kube-apiserver ignores their overrides.
+const MAIN_STORE_GROUPS: [&str; 2] = ["apiextensions.k8s.io", "apiregistration.k8s.io"];
+
+/// The settings for the connections to the stores.
+#[derive(Debug)]
+pub(super) struct StoreSetup {
+    pub(super) endpoints: Vec<String>,
+    /// The endpoints for the resources that are in another store, by key prefix.
+    overrides: BTreeMap<String, Vec<String>>,
+    options: EtcdOptions,
+    encryption: Option<EncryptionConfiguration>,
+    /// The path of the encryption configuration, if it is to be reloaded when it changes.
+    reload_path: Option<PathBuf>,
+}
+
+impl StoreSetup {
+    /// Reads the flags and the files that they name. *Errors*: a message for the user.
+    pub(super) fn read(given: &mut GivenFlags) -> Result<Self> {
+        let endpoints = given.list("etcd-servers");
+        if endpoints.is_empty() {
+            bail!("--etcd-servers must be specified");
+        }
+        let overrides = read_overrides(given)?;
+        let path = given.non_empty("encryption-provider-config").map(Path::new);
+        let reloads = given.is_on(RELOAD, false);
+        if reloads && path.is_none() {
+            bail!("--{RELOAD} must be set with --encryption-provider-config");
+        }
+        Ok(Self {
+            endpoints,
+            overrides,
+            options: read_options(given)?,
+            encryption: path.map(EncryptionConfiguration::read).transpose()?,
+            reload_path: path.filter(|_| reloads).map(Path::to_owned),
+        })
+    }
+
+    /// Returns the main store, and puts the other stores into `options`.
+    pub(super) async fn connect(self, options: &mut Options) -> Result<Arc<dyn Storage>> {
+        options.store_tls = self.options.tls.clone();
+        let open = |flag: &str, endpoints: &[String]| -> Result<Arc<dyn Storage>> {
+            let storage = EtcdStorage::remote(endpoints, self.options.clone());
+            Ok(Arc::new(storage.with_context(|| format!("--{flag}={}", endpoints.join(",")))?))
+        };
+        let main = open("etcd-servers", &self.endpoints)?;
+        for (folder, endpoints) in self.overrides {
+            options.other_stores.push((folder, open(OVERRIDES, &endpoints)?));
+        }
+        let Some(configuration) = self.encryption else { return Ok(main) };
+        let main = serve::encrypted(main, &self.options.prefix, configuration);
+        for (_, other) in &mut options.other_stores {
+            *other = Arc::new(main.wrap_another(Arc::clone(other)));
+        }
+        if main.start().await || self.reload_path.is_some() {
+            options.kms_check = Some(main.clone());
+        }
+        if let Some(path) = self.reload_path {
+            tokio::spawn(main.clone().follow(path));
+        }
+        Ok(Arc::new(main))
+    }
+}
+
+fn read_options(given: &GivenFlags) -> Result<EtcdOptions> {
+    let file = |flag: &str| given.non_empty(flag).map(PathBuf::from);
+    let (certificate, key) = (file("etcd-certfile"), file("etcd-keyfile"));
+    if certificate.is_some() != key.is_some() {
+        bail!("--etcd-certfile and --etcd-keyfile must be specified together");
+    }
+    let client = certificate.zip(key).map(|(certificate, key)| PairFiles { certificate, key });
+    let tls = EtcdTls::from_files(file("etcd-cafile"), client)?;
+    let mut store = EtcdOptions { tls, ..EtcdOptions::default() };
+    if let Some(prefix) = given.last("etcd-prefix") {
+        store.prefix = prefix.to_owned();
+    }
+    Ok(store)
+}
+
+fn read_overrides(given: &mut GivenFlags) -> Result<BTreeMap<String, Vec<String>>> {
+    let (mut entries, mut overrides) = (given.list(OVERRIDES), BTreeMap::new());
+    // Compat: an entry for one resource takes precedence over an entry for its whole group.
+    entries.sort_by_key(|entry| !entry.contains("/*#"));
+    for entry in entries {
+        let (name, servers) = entry.split_once('#').unwrap_or_default();
+        let servers: Vec<String> = servers.split(';').map(str::to_owned).collect();
+        let is_complete = servers.iter().all(|server| !server.is_empty());
+        let Some((group, resource)) = name.split_once('/').filter(|_| is_complete) else {
+            bail!("--{OVERRIDES} invalid, must be of format: group/resource#URL;URL");
+        };
+        let mut folders = serve::list_store_folders();
+        folders.retain(|it| it.group == group && (resource == "*" || it.resource == resource));
+        if folders.is_empty() || MAIN_STORE_GROUPS.contains(&group) {
+            given.warnings.push(format!("--{OVERRIDES} has no effect on {name}"));
+            continue;
+        }
+        overrides.extend(folders.into_iter().map(|it| (it.folder, servers.clone())));
+    }
+    Ok(overrides)
+}
