@@ -120,7 +120,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
             &["credentials", "resources", "controllers"],
         ),
     ),
-    ("x509-parser", OnlyAndTests(&["server"], &["credentials"])),
+    ("x509-parser", OnlyAndTests(&["server", "kubernetes_harness"], &["credentials"])),
     ("yasna", Only(&["credentials"])),
     ("aes", Only(&["api_storage"])),
     ("aes-gcm", Only(&["api_storage"])),

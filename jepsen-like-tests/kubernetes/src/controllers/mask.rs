@@ -62,6 +62,7 @@ impl Masks {
     }
 
     pub(super) fn object(&self, mut object: Value) -> Value {
+        super::issued::decode_credentials(&mut object);
         // The generation varies between runs. Only whether a status refers to the latest generation
         // is compared.
         let generation = object["metadata"]["generation"].take();

@@ -66,6 +66,7 @@ pub(super) async fn play_all(
     let start = async |name, side_api| {
         let api = stage::API_FLAGS;
         let mut side = Side::start(programs, folder, name, Api::Engram, Store::Etcd, api).await?;
+        stage::define_widgets(&side).await?;
         let settings = stage::settings(&side, side_api).await?;
         let started =
             stage::start_controllers(programs, &side, side_api, "controllers", &settings)?;
@@ -83,7 +84,9 @@ pub(super) async fn play_all(
         }
         let cluster =
             ApiCluster::start(programs, folder, Api::Engram, Store::Engram, 1, stage::API_FLAGS);
-        store.insert(cluster.await?).sides.pop().context("no API server")
+        let side = store.insert(cluster.await?).sides.pop().context("no API server")?;
+        stage::define_widgets(&side).await?;
+        Ok(side)
     };
     let mut sides: [Side; 2] = tokio::try_join!(start("upstream", Api::Upstream), other)?.into();
     sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;

@@ -9,12 +9,15 @@ use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use serde_json::{Value, json};
 
+use super::metrics_adapter;
 use super::mirror::{ClusterMirror, ServedKind, items, text};
 use super::script::{self, DELETE_IMMEDIATELY, Expectation, ObjectWrite, Script, ScriptStep};
 use crate::client::Client;
 use crate::pause;
 
 const JSON: &str = "application/json";
+/// The user who sends the steps. The policy of a `reject` step exempts this user.
+const USER: &str = "scenario";
 /// The minimum interval between two reads during a wait.
 pub(super) const READ_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -76,6 +79,7 @@ impl<'a> Player<'a> {
                 })
                 .await
             }
+            ScriptStep::Reject(writes) => self.reject(writes).await,
             ScriptStep::Compare => Ok(()),
         }
     }
@@ -119,6 +123,59 @@ impl<'a> Player<'a> {
             }
             ensure!(left.is_empty(), "{} stays", left[0]);
             Ok(())
+        })
+        .await
+    }
+
+    /// Creates a policy that rejects these writes, or deletes the policy if there are none. Waits
+    /// until a dry run shows that the change is in effect.
+    async fn reject(&self, writes: &[(String, String)]) -> Result<()> {
+        const POLICY: &str = "ValidatingAdmissionPolicy";
+        const BINDING: &str = "ValidatingAdmissionPolicyBinding";
+        let namespace = &self.script.namespace;
+        let name = format!("{namespace}-reject");
+        if writes.is_empty() {
+            for kind in [BINDING, POLICY] {
+                self.write(kind, &name, &ObjectWrite::Delete(DELETE_IMMEDIATELY)).await?;
+            }
+        } else {
+            let probe = ("CREATE".to_owned(), "limitranges".to_owned());
+            let rules = writes.iter().chain([&probe]).map(|(operation, resource)| {
+                json!({
+                    "apiGroups": ["*"], "apiVersions": ["*"],
+                    "operations": [operation], "resources": [resource],
+                })
+            });
+            let is_foreign =
+                format!("!has(request.namespace) && !request.name.contains('{namespace}')");
+            let is_foreign = if self.script.is_alone { "false" } else { &is_foreign };
+            let is_step =
+                format!("request.userInfo.username == '{USER}' && request.name != 'probe'");
+            let labels = json!({"kubernetes.io/metadata.name": namespace});
+            let spec = json!({
+                "matchConstraints": {
+                    "namespaceSelector": {"matchLabels": labels},
+                    "resourceRules": rules.collect::<Value>(),
+                },
+                "validations": [{
+                    "expression": format!("{is_step} || {is_foreign}"),
+                    "reason": "Forbidden", "message": "not now",
+                }],
+            });
+            self.create(POLICY, &name, json!({"spec": spec})).await?;
+            let spec = json!({"policyName": name, "validationActions": ["Deny"]});
+            self.create(BINDING, &name, json!({"spec": spec})).await?;
+        }
+        let path = format!("/api/v1/namespaces/{namespace}/limitranges?dryRun=All");
+        let expected = if writes.is_empty() { 201 } else { 403 };
+        pause::until("the policy has changed", self.timeout, async || {
+            match self
+                .send_with_retry("POST", &path, JSON, r#"{"metadata":{"name":"probe"}}"#)
+                .await
+            {
+                Ok((code, _)) if code == expected => Ok(()),
+                other => Err(format!("{other:?}")),
+            }
         })
         .await
     }
@@ -174,7 +231,8 @@ impl<'a> Player<'a> {
     }
 
     async fn body(&self, yaml: &str) -> Result<Value> {
-        let mut yaml = if yaml.trim().is_empty() { "{}" } else { yaml }.to_owned();
+        let mut yaml = if yaml.trim().is_empty() { "{}" } else { yaml }
+            .replace("$METRICS_PORT", &metrics_adapter::port().await?.to_string());
         while let Some((whole, kind, name, path)) = script::reference(&yaml) {
             let objects = self.select(self.mirror.kind(kind)?, name).await?;
             let found = objects.first().and_then(|object| path.texts(object).pop());
@@ -263,7 +321,12 @@ impl<'a> Player<'a> {
         let mut is_repeated = false;
         pause::until(path, self.timeout, async || {
             let may_be_done = std::mem::replace(&mut is_repeated, true);
-            let (headers, body) = ([("Content-Type", media)], Bytes::from(body.to_owned()));
+            let headers = [
+                ("Content-Type", media),
+                ("Impersonate-User", USER),
+                ("Impersonate-Group", "system:masters"),
+            ];
+            let body = Bytes::from(body.to_owned());
             let response = self.client.send(method, path, &headers, body).await;
             let response = response.map_err(|error| format!("{error:#}"))?;
             let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();

@@ -24,10 +24,23 @@ pub(super) struct Script {
 /// One step of a scenario.
 #[derive(Debug, Clone)]
 pub(super) enum ScriptStep {
-    Write { kind: String, which: String, write: ObjectWrite, expects_rejection: bool },
-    Node { name: String, body: String },
+    Write {
+        kind: String,
+        which: String,
+        write: ObjectWrite,
+        expects_rejection: bool,
+    },
+    Node {
+        name: String,
+        body: String,
+    },
     Wait(Expectation),
-    Event { reason: String, text: String },
+    Event {
+        reason: String,
+        text: String,
+    },
+    /// Makes the API server reject these operations on these resources, and accept all others.
+    Reject(Vec<(String, String)>),
     Compare,
 }
 
@@ -173,6 +186,14 @@ fn parse_step(statement: &str, expects_rejection: bool) -> Result<ScriptStep> {
             let text = quoted.unwrap_or(after_first).trim().to_owned();
             Ok(ScriptStep::Event { reason: first.to_owned(), text })
         }
+        "reject" => {
+            let writes = arguments.split_whitespace().map(|word| {
+                let (operation, resource) = word.split_once(':').context("a colon is missing")?;
+                Ok((operation.to_uppercase(), resource.to_owned()))
+            });
+            writes.collect::<Result<_>>().map(ScriptStep::Reject)
+        }
+        "accept" => Ok(ScriptStep::Reject(Vec::new())),
         "compare" => Ok(ScriptStep::Compare),
         _ => bail!("unknown step {verb:?}"),
     }

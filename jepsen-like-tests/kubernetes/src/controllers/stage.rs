@@ -6,10 +6,14 @@
 
 use std::path::Path;
 use std::sync::LazyLock;
+use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use serde_json::json;
 
 use super::extender;
+use crate::pause;
 use crate::process::{self, Process, Programs};
 use crate::sides::{Api, Side, WITH_WEBHOOKS};
 
@@ -26,6 +30,10 @@ pub(super) const API_FLAGS: &[&str] = &[
 const UPSTREAM_FLAGS: &[&str] =
     &["--secure-port=0", "--kube-api-qps=2000", "--kube-api-burst=4000"];
 
+/// Without this flag, SIGTERM kills kube-controller-manager before it can write coverage counters.
+const HANDLE_SIGNALS: &str =
+    "--feature-gates=ControllerManagerReleaseLeaderElectionLockOnExit=true";
+
 /// Controller settings with shorter intervals than the defaults, so that a scenario takes seconds.
 const SETTINGS: &[&str] = &[
     "--node-monitor-period=1s",
@@ -40,13 +48,49 @@ const SETTINGS: &[&str] = &[
     "--cluster-cidr=10.200.0.0/14",
 ];
 
-/// The certificate that both sides publish in each namespace.
-static ROOT_CA: LazyLock<String> = LazyLock::new(|| {
+/// The certificate that both sides publish in each namespace, and its key, with which they sign
+/// certificates and the tokens in Secrets.
+static ROOT_CA: LazyLock<(String, String)> = LazyLock::new(|| {
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let key = rcgen::KeyPair::generate().expect("the system has random numbers");
-    params.self_signed(&key).expect("the defaults are valid").pem()
+    (params.self_signed(&key).expect("the defaults are valid").pem(), key.serialize_pem())
 });
+
+/// Defines the custom resource Widget, and waits until discovery lists it.
+pub(super) async fn define_widgets(side: &Side) -> Result<()> {
+    let scale = json!({
+        "specReplicasPath": ".spec.replicas",
+        "statusReplicasPath": ".status.replicas",
+        "labelSelectorPath": ".status.selector",
+    });
+    let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    let definition = json!({
+        "apiVersion": "apiextensions.k8s.io/v1",
+        "kind": "CustomResourceDefinition",
+        "metadata": {"name": "widgets.a.test"},
+        "spec": {
+            "group": "a.test",
+            "scope": "Namespaced",
+            "names": {"plural": "widgets", "kind": "Widget"},
+            "versions": [{
+                "name": "v1", "served": true, "storage": true,
+                "schema": {"openAPIV3Schema": schema}, "subresources": {"scale": scale},
+            }],
+        },
+    });
+    let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    let headers = [("Content-Type", "application/json")];
+    let response = side.client.send("POST", path, &headers, definition.to_string().into()).await?;
+    ensure!(response.status == 201, "{}", String::from_utf8_lossy(&response.body));
+    pause::until("widgets are served", Duration::from_secs(60), async || {
+        match side.client.send("GET", "/apis/a.test/v1", &[], Bytes::new()).await {
+            Ok(response) if response.status == 200 => Ok(()),
+            other => Err(format!("{:?}", other.map(|it| it.status))),
+        }
+    })
+    .await
+}
 
 /// Writes the controllers' configuration files and returns their flags for scenarios.
 pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
@@ -55,10 +99,18 @@ pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
         .replace("$EXTENDER", &extender::start().await?.to_string());
     let config_file = side.folder.join("scheduler-config.yaml");
     std::fs::write(&config_file, config)?;
-    let root_ca = side.folder.join("root-ca.crt");
-    std::fs::write(&root_ca, &*ROOT_CA)?;
     let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
-    flags.push(format!("--root-ca-file={}", root_ca.display()));
+    let (certificate, key) = &*ROOT_CA;
+    for (flag, pem) in [
+        ("root-ca-file", certificate),
+        ("cluster-signing-cert-file", certificate),
+        ("cluster-signing-key-file", key),
+        ("service-account-private-key-file", key),
+    ] {
+        let file = side.folder.join(flag);
+        std::fs::write(&file, pem)?;
+        flags.push(format!("--{flag}={}", file.display()));
+    }
     let config_flag = if api == Api::Engram { "--scheduler-config" } else { "--config" };
     flags.push(format!("{config_flag}={}", config_file.display()));
     if api == Api::Engram {
@@ -87,8 +139,11 @@ pub(super) fn start_controllers(
         return Ok(vec![start(side, name, &programs.engram, &first, flags)?]);
     }
     let plugins = format!("--flex-volume-plugin-dir={}", side.folder.join("plugins").display());
-    let (of_scheduler, flags): (Vec<_>, Vec<_>) =
-        flags.iter().cloned().chain([plugins]).partition(|it| it.starts_with("--config="));
+    let (of_scheduler, flags): (Vec<_>, Vec<_>) = flags
+        .iter()
+        .cloned()
+        .chain([plugins, HANDLE_SIGNALS.to_owned()])
+        .partition(|it| it.starts_with("--config="));
     Ok(vec![
         start(side, name, &programs.peer("kube-controller-manager"), UPSTREAM_FLAGS, &flags)?,
         start_scheduler(programs, side, api, &of_scheduler)?,

@@ -1,0 +1,90 @@
+//! An extension API server for custom and external metrics, which scenarios register for their
+//! autoscalers.
+//!
+//! The metric `load-N` has the value N, for any object and for the pods `a-0` and `a-1`. A selector
+//! with `size=half` halves the value. An external metric has two series. Other metrics have none.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use anyhow::Result;
+use bytes::Bytes;
+use http::{HeaderValue, Request, Response, StatusCode, Uri};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use rustls::ServerConfig;
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+use tokio::sync::OnceCell;
+use tokio_rustls::TlsAcceptor;
+
+/// Returns the adapter's loopback port. The first call starts the adapter, which then serves all
+/// clusters for as long as the runtime lives.
+pub(super) async fn port() -> Result<u16> {
+    static PORT: OnceCell<u16> = OnceCell::const_new();
+    PORT.get_or_try_init(start).await.copied()
+}
+
+async fn start() -> Result<u16> {
+    let key = rcgen::KeyPair::generate()?;
+    let certificate = rcgen::CertificateParams::default().self_signed(&key)?;
+    let key = PrivatePkcs8KeyDer::from(key.serialize_der());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let tls = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.der().clone()], key.into())?;
+    let acceptor = TlsAcceptor::from(Arc::new(tls));
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let port = listener.local_addr()?.port();
+    tokio::spawn(async move {
+        while let Ok((tcp, _)) = listener.accept().await {
+            let handshake = acceptor.accept(tcp);
+            tokio::spawn(async move {
+                let tls = TokioIo::new(handshake.await.ok()?);
+                Builder::new().serve_connection(tls, service_fn(respond)).await.ok()
+            });
+        }
+    });
+    Ok(port)
+}
+
+async fn respond(request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    let mut response = Response::default();
+    match find_document(request.uri()) {
+        Some(document) => *response.body_mut() = Full::from(document.to_string()),
+        None => *response.status_mut() = StatusCode::NOT_FOUND,
+    }
+    response.headers_mut().insert("content-type", HeaderValue::from_static("application/json"));
+    Ok(response)
+}
+
+fn find_document(uri: &Uri) -> Option<Value> {
+    let path: Vec<_> = uri.path().split('/').collect();
+    let ["", "apis", group, version, rest @ ..] = &path[..] else { return None };
+    let version = format!("{group}/{version}");
+    let ["namespaces", _, subject @ .., metric] = rest else {
+        let resource = json!({
+            "name": "load", "namespaced": true, "kind": "MetricValueList", "verbs": ["get"],
+        });
+        return Some(json!({
+            "kind": "APIResourceList", "apiVersion": "v1",
+            "groupVersion": version, "resources": [resource],
+        }));
+    };
+    let (kind, names) = match subject {
+        [] => ("ExternalMetricValueList", vec![""; 2]),
+        ["pods", "*" | "%2A"] => ("MetricValueList", vec!["a-0", "a-1"]),
+        [.., name] => ("MetricValueList", vec![*name]),
+    };
+    let divisor = if uri.query().is_some_and(|it| it.contains("size%3Dhalf")) { 2 } else { 1 };
+    let items = names.iter().filter_map(|name| {
+        let value = metric.strip_prefix("load-")?.parse::<u32>().ok()? / divisor;
+        Some(json!({"describedObject": {"name": name}, "value": value.to_string()}))
+    });
+    Some(json!({"kind": kind, "apiVersion": version, "items": items.collect::<Value>()}))
+}
