@@ -112,12 +112,6 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         "Engram also offers this readiness check under `/healthz`",
     ),
     in_diff(
-        "GET ",
-        &["body.paths./flagz", "body.paths./statusz", "body.paths./metrics/slis"],
-        Missing("*"),
-        "Engram does not serve these pages",
-    ),
-    in_diff(
         "GET openapi/v3",
         &[
             "body.paths.version",
