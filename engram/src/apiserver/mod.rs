@@ -132,8 +132,9 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     if let Some(count) = given.parsed::<NonZeroUsize>("max-connections")? {
         options.connections_max = count.get();
     }
-    for value in given.all("tls-sni-cert-key") {
-        options.sni_certificates.push(read_sni_certificate(value)?);
+    let certificates = given.all("tls-sni-cert-key").to_vec();
+    for value in &certificates {
+        options.sni_certificates.push(read_sni_certificate(value, &mut given.warnings)?);
     }
     options.advertise_port = given.parsed("advertise-port")?.filter(|port| *port != 0);
     let delay = access_flags::read_duration(given, "shutdown-delay-duration")?;
@@ -150,7 +151,10 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
 }
 
 /// Reads a value of `--tls-sni-cert-key`, and loads its files.
-fn read_sni_certificate(value: &str) -> Result<Arc<Reloading<SniCertificate>>> {
+fn read_sni_certificate(
+    value: &str,
+    warnings: &mut Vec<String>,
+) -> Result<Arc<Reloading<SniCertificate>>> {
     let (files, names) = value.split_once(':').unwrap_or((value, ""));
     let Some((certificate, key)) = files.split_once(',') else {
         bail!(
@@ -159,6 +163,9 @@ fn read_sni_certificate(value: &str) -> Result<Arc<Reloading<SniCertificate>>> {
     };
     let files = PairFiles { certificate: certificate.trim().into(), key: key.trim().into() };
     let names = names.split_terminator(',').map(|name| name.trim().to_owned());
+    for address in names.clone().filter(|name| name.parse::<IpAddr>().is_ok()) {
+        warnings.push(format!("--tls-sni-cert-key has no effect for the IP address {address}"));
+    }
     Ok(SniCertificate::follow(files, names.collect())?)
 }
 

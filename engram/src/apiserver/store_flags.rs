@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, bail};
-use api_storage::encryption::EncryptionConfiguration;
+use api_storage::encryption::{EncryptionConfiguration, StoreFolder};
 use api_storage::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
 use apiserver::serve::{self, Options};
 use credentials::reload::PairFiles;
@@ -17,6 +17,9 @@ const OVERRIDES: &str = "etcd-servers-overrides";
 const RELOAD: &str = "encryption-provider-config-automatic-reload";
 /// The groups that always use the main store. Compat: kube-apiserver ignores their overrides.
 const MAIN_STORE_GROUPS: [&str; 2] = ["apiextensions.k8s.io", "apiregistration.k8s.io"];
+/// The keys that hold no API objects, each with the core resource whose store they share.
+const OTHER_KEYS: [(&str, &str); 2] =
+    [("/ranges/servicenodeports", "services"), ("/masterleases/", "apiServerIPInfo")];
 
 /// The settings for the connections to the stores.
 #[derive(Debug)]
@@ -60,8 +63,12 @@ impl StoreSetup {
             Ok(Arc::new(storage.with_context(|| format!("--{flag}={}", endpoints.join(",")))?))
         };
         let main = open("etcd-servers", &self.endpoints)?;
+        let mut stores = BTreeMap::<Vec<String>, Vec<String>>::new();
         for (folder, endpoints) in self.overrides {
-            options.other_stores.push((folder, open(OVERRIDES, &endpoints)?));
+            stores.entry(endpoints).or_default().push(folder);
+        }
+        for (endpoints, folders) in stores {
+            options.other_stores.push((folders, open(OVERRIDES, &endpoints)?));
         }
         let Some(configuration) = self.encryption else { return Ok(main) };
         let main = serve::encrypted(main, &self.options.prefix, configuration);
@@ -105,6 +112,11 @@ fn read_overrides(given: &mut GivenFlags) -> Result<BTreeMap<String, Vec<String>
             bail!("--{OVERRIDES} invalid, must be of format: group/resource#URL;URL");
         };
         let mut folders = serve::list_store_folders();
+        folders.extend(OTHER_KEYS.map(|(folder, resource)| StoreFolder {
+            folder: folder.to_owned(),
+            group: String::new(),
+            resource: resource.to_owned(),
+        }));
         folders.retain(|it| it.group == group && (resource == "*" || it.resource == resource));
         if folders.is_empty() || MAIN_STORE_GROUPS.contains(&group) {
             given.warnings.push(format!("--{OVERRIDES} has no effect on {name}"));

@@ -313,3 +313,28 @@ async fn flags_set_the_recycling_timeout_and_the_number_of_mirrored_addresses() 
     cluster.kubectl.until("get events", "A max of 1 addresses can be mirrored").await;
     cluster.kubectl.until("get pod recycler-for-a -o yaml", "activeDeadlineSeconds: 100").await;
 }
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn empty_fields_a_missing_scheme_and_a_malformed_proxy_variable_are_tolerated() {
+    let cluster = RbacCluster::start().await;
+    let server = json!({
+        "server": format!("127.0.0.1:{}", cluster.port + 100), "insecure-skip-tls-verify": true,
+        "certificate-authority": "", "tls-server-name": "",
+    });
+    let user = json!({"token": SCHEDULER, "tokenFile": "", "username": "", "password": ""});
+    cluster.write_kubeconfig("sparse", &server, &user);
+    let (line, env) = ("--kubeconfig=sparse --secure-port=0", [("HTTPS_PROXY", "not a URL")]);
+    cluster.run_binary(engram(), SCHEDULER, line, &env).wait_for("leading").await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn log_names_the_reason_why_the_api_server_cannot_be_reached() {
+    let cluster = RbacCluster::start().await;
+    let server = json!({"server": format!("https://127.0.0.1:{}", cluster.port + 100)});
+    cluster.write_kubeconfig("no-ca", &server, &json!({}));
+    let scheduler = cluster.run(SCHEDULER, "--kubeconfig=no-ca --secure-port=0");
+    let line = scheduler.wait_for("waiting for the API server").await;
+    assert!(line.contains("invalid peer certificate"), "{line}");
+}

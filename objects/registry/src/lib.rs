@@ -85,7 +85,7 @@ pub use serving::{ClusterPolicy, RegistryError, RegistryOptions};
 pub struct Registry {
     kinds: Kinds,
     storage: Arc<dyn Storage>,
-    other_stores: Vec<(String, Arc<dyn Storage>)>,
+    other_stores: Vec<(Vec<String>, Arc<dyn Storage>)>,
     seams: Seams,
     service_ranges: Option<ServiceRanges>,
     node_ports: PortRange,

@@ -40,8 +40,8 @@ pub struct RegistryOptions {
     pub seams: Seams,
     /// The issuer of service account tokens. `None` if no tokens are issued.
     pub issuer: Option<Arc<Issuer>>,
-    /// The key prefixes of the resources that are not in the main store, each with its store.
-    pub other_stores: Vec<(String, Arc<dyn Storage>)>,
+    /// The stores other than the main store, each with the key prefixes that it holds.
+    pub other_stores: Vec<(Vec<String>, Arc<dyn Storage>)>,
 }
 
 /// A function that validates an object, given its API group and kind. Unlike the rules of a kind,
@@ -203,14 +203,15 @@ impl Registry {
         }
     }
 
-    /// Returns the storage, for data that is not an API object.
+    /// Returns the main store. [`Registry::store_for`] returns the store of a key.
     pub fn storage(&self) -> &dyn Storage {
         self.storage.as_ref()
     }
 
     /// Returns the store that holds a key.
     pub fn store_for(&self, key: &str) -> &Arc<dyn Storage> {
-        let other = self.other_stores.iter().find(|(folder, _)| key.starts_with(folder));
+        let has_key = |folder: &String| key.starts_with(folder);
+        let other = self.other_stores.iter().find(|(folders, _)| folders.iter().any(has_key));
         other.map_or(&self.storage, |(_, store)| store)
     }
 

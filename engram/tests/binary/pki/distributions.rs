@@ -41,9 +41,10 @@ async fn prepare() -> (Rig, Pair) {
         let server = format!("https://127.0.0.1:{}", port + 100);
         let cluster = json!({"server": server, "certificate-authority": "ca.crt"});
         let (certificate, key) = (format!("{name}.crt"), format!("{name}.key"));
+        let user = json!({"client-certificate": certificate, "client-key": key});
         let kubeconfig = json!({
             "clusters": [{"name": "c", "cluster": cluster}],
-            "users": [{"name": "u", "user": {"client-certificate": certificate, "client-key": key}}],
+            "users": [{"name": "u", "user": user}],
             "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
             "current-context": "x",
         });

@@ -75,8 +75,11 @@ async fn kubelet_is_called_through_the_tls_proxy_of_the_cluster() {
     login.rig.write_pair("proxy-ca", &ca.pair);
     login.rig.write_pair("own", &ca.issue(&[cn("apiserver")]));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("https://{}", listener.local_addr().expect("bound"));
-    let tls = json!({"caBundle": "proxy-ca.crt", "clientCert": "own.crt", "clientKey": "own.key"});
+    let url = format!("https://localhost:{}", listener.local_addr().expect("bound").port());
+    let tls = json!({
+        "caBundle": "proxy-ca.crt", "clientCert": "own.crt", "clientKey": "own.key",
+        "tlsServerName": "127.0.0.1",
+    });
     write_file(&login, "cluster", "HTTPConnect", &json!({"tcp": {"url": url, "tlsConfig": tls}}));
     let proxy = Proxy::new(&login);
     let (serving, acceptor) = (proxy.clone(), acceptor(&ca));

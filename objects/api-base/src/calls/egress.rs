@@ -41,8 +41,8 @@ pub enum EgressNetwork {
 pub enum EgressProxy {
     /// A proxy on a Unix socket.
     Unix(PathBuf),
-    /// A proxy with a host, a port, and optionally TLS.
-    Tcp(String, u16, Option<Arc<Reloading<ClientConfig>>>),
+    /// A proxy with a host, a port, and optionally TLS with the name in its certificate.
+    Tcp(String, u16, Option<(Arc<Reloading<ClientConfig>>, String)>),
 }
 
 /// The proxy of each network that has one.
@@ -88,8 +88,8 @@ impl EgressProxy {
             Self::Unix(path) => request_tunnel(UnixStream::connect(path).await?, address).await,
             Self::Tcp(host, port, tls) => {
                 let tcp = connect_tcp(host, *port).await?;
-                let Some(tls) = tls else { return request_tunnel(tcp, address).await };
-                let name = ServerName::try_from(host.clone())?;
+                let Some((tls, name)) = tls else { return request_tunnel(tcp, address).await };
+                let name = ServerName::try_from(name.clone())?;
                 let stream = TlsConnector::from(tls.current()).connect(name, tcp).await?;
                 request_tunnel(stream, address).await
             }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::{CONNECTION, RETRY_AFTER};
-use http::{HeaderValue, Request, StatusCode, Version};
+use http::request::Parts;
+use http::{HeaderValue, StatusCode, Version};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
@@ -41,17 +42,17 @@ impl Draining {
     }
 
     /// Counts a request as running until the permit is dropped. *Errors*: 429.
-    pub(super) fn admit<B>(
+    pub(super) fn admit(
         &self,
-        request: &Request<B>,
+        request: &Parts,
     ) -> Result<Option<SemaphorePermit<'_>>, Box<HttpResponse>> {
-        let is_exempt = || EXEMPT_PATHS.iter().any(|path| request.uri().path().starts_with(path));
+        let is_exempt = || EXEMPT_PATHS.iter().any(|path| request.uri.path().starts_with(path));
         let requests = self.requests.as_ref().filter(|_| !is_exempt());
         requests.map(Semaphore::try_acquire).transpose().map_err(|_| {
             let text = "The apiserver is shutting down, please try again later.\n";
             let mut response = response::text(StatusCode::TOO_MANY_REQUESTS, text);
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("5"));
-            if request.version() < Version::HTTP_2 {
+            if request.version < Version::HTTP_2 {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Box::new(response)

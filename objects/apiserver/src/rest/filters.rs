@@ -60,14 +60,8 @@ impl ApiState {
         presented: Arc<ClientCertificates>,
         early: Option<EarlyResponse>,
     ) -> HttpResponse {
-        let admitted = self.draining.admit(&request);
         let (head, mut body) = request.into_parts();
-        let response = match admitted {
-            Ok(_running) => {
-                sli::track(pin!(self.run_filters(head, &mut body, &presented, early))).await
-            }
-            Err(rejection) => *rejection,
-        };
+        let response = sli::track(pin!(self.run_filters(head, &mut body, &presented, early))).await;
         // An HTTP/2 stream whose request is not fully read is reset, often before its response is
         // sent. Without draining, a client that is rejected early would not see the reason.
         drain(&mut body).await;
@@ -89,6 +83,8 @@ impl ApiState {
         let mut notes = RequestNotes { id: audit_id(&head.headers), ..RequestNotes::default() };
         // WithPanicRecovery
         let outcome = catch_panic(async {
+            // WithRetryAfter
+            let running = self.draining.admit(&head)?;
             // WithAuthentication
             let user = self.authenticate(&mut head, presented, &mut notes).await?;
             // WithRequestInfo
@@ -100,8 +96,9 @@ impl ApiState {
             // WithAuthorization
             self.authorize(&info, &mut notes).await?;
             self.check_api_enabled(&info)?;
-            // Logs, exec and proxies take no seat and have no timeout.
+            // Logs, exec and proxies take no seat, have no timeout and do not delay a shutdown.
             if let Some(stream) = streams::route(self, &info, body) {
+                drop(running);
                 return Ok(stream.await);
             }
             // WithRequestDeadline

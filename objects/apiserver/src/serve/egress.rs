@@ -55,6 +55,7 @@ struct ProxyTlsFiles {
     ca_bundle: String,
     client_cert: PathBuf,
     client_key: PathBuf,
+    tls_server_name: Option<String>,
 }
 
 /// Reads the proxies from a file, and adds a warning for each entry that has no effect.
@@ -113,9 +114,11 @@ impl ProxyTransport {
         let url = Url::parse(&url).map_err(|error| InvalidSetting::new("url", error))?;
         let scheme = if files.is_some() { "https" } else { "http" };
         require(url.scheme() == scheme, "url", "must be https with tlsConfig, and http without")?;
+        let name = files.as_ref().and_then(|it| it.tls_server_name.clone());
         let tls = files.map(|files| Reloading::new(move |reader| files.read(reader))).transpose();
         let tls = tls.map_err(|error| InvalidSetting::new("tlsConfig", error))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+        let tls = tls.zip(name.filter(|it| !it.is_empty()).or_else(|| Some(host.to_owned())));
         Ok(EgressProxy::Tcp(host.to_owned(), url.port_or_known_default().unwrap_or_default(), tls))
     }
 }

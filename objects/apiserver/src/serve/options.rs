@@ -43,8 +43,8 @@ pub struct Options {
     pub kubelets: KubeletOptions,
     /// The TLS files used to connect to the store, whose expiry the server reports.
     pub store_tls: EtcdTls,
-    /// The key prefixes of the resources that are not in the main store, each with its store.
-    pub other_stores: Vec<(String, Arc<dyn Storage>)>,
+    /// The stores other than the main store, each with the key prefixes that it holds.
+    pub other_stores: Vec<(Vec<String>, Arc<dyn Storage>)>,
     /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
     /// The OpenID providers whose tokens are accepted.

@@ -111,6 +111,7 @@ pub async fn connect_directly(kubeconfig: Kubeconfig) -> Result<Client, ConnectE
 /// Parses a kubeconfig. If it was read from `path`, its file names are relative to that folder.
 fn parse_kubeconfig(text: &str, path: Option<&Path>) -> Result<Kubeconfig, ConnectError> {
     let mut kubeconfig = Kubeconfig::from_yaml(text)?;
+    remove_empty_fields(&mut kubeconfig);
     let Some(folder) = path.and_then(Path::parent) else { return Ok(kubeconfig) };
     let clusters = kubeconfig.clusters.iter_mut().filter_map(|it| it.cluster.as_mut());
     let mut names: Vec<_> = clusters.map(|it| &mut it.certificate_authority).collect();
@@ -120,7 +121,7 @@ fn parse_kubeconfig(text: &str, path: Option<&Path>) -> Result<Kubeconfig, Conne
         let command = user.exec.as_mut().map(|it| &mut it.command);
         names.extend(command.filter(|it| it.as_ref().is_some_and(|name| name.contains('/'))));
     }
-    for name in names.into_iter().flatten().filter(|name| !name.is_empty()) {
+    for name in names.into_iter().flatten() {
         let resolved = folder.join(&*name);
         // Compat: Engram 0.2.0 looked in the working directory, which remains the fallback.
         if resolved.exists() || !Path::new(name).exists() {
@@ -130,19 +131,42 @@ fn parse_kubeconfig(text: &str, path: Option<&Path>) -> Result<Kubeconfig, Conne
     Ok(kubeconfig)
 }
 
+/// Removes the fields that are empty strings. Compat: client-go treats them as absent.
+fn remove_empty_fields(kubeconfig: &mut Kubeconfig) {
+    let mut fields = Vec::new();
+    for cluster in kubeconfig.clusters.iter_mut().filter_map(|it| it.cluster.as_mut()) {
+        fields
+            .extend([&mut cluster.certificate_authority, &mut cluster.certificate_authority_data]);
+        fields.extend([&mut cluster.proxy_url, &mut cluster.tls_server_name]);
+    }
+    for user in kubeconfig.auth_infos.iter_mut().filter_map(|it| it.auth_info.as_mut()) {
+        fields.extend([&mut user.client_certificate, &mut user.client_key, &mut user.token_file]);
+        fields.extend([&mut user.username, &mut user.impersonate]);
+    }
+    for field in fields {
+        field.take_if(|text| text.is_empty());
+    }
+}
+
 async fn load_config(
     mut kubeconfig: Kubeconfig,
     server: Option<&str>,
 ) -> Result<(Config, TlsSource), ConnectError> {
-    if let Some(server) = server {
-        for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
-            cluster.server = Some(server.to_owned());
-        }
+    let source = TlsSource { kubeconfig: kubeconfig.clone(), ..TlsSource::default() };
+    for cluster in kubeconfig.clusters.iter_mut().filter_map(|named| named.cluster.as_mut()) {
+        let address = server.or(cluster.server.as_deref());
+        cluster.server = address.map(|address| match address.contains("://") {
+            true => address.to_owned(),
+            // Compat: without a scheme, client-go uses TLS if the kubeconfig has settings for it.
+            false if source.has_tls_settings() => format!("https://{address}"),
+            false => format!("http://{address}"),
+        });
+        // This placeholder keeps the `kube` crate from reading `HTTPS_PROXY`. It would ignore
+        // `NO_PROXY`, and fail on a malformed value.
+        cluster.proxy_url.get_or_insert_with(|| "unused".to_owned());
     }
     let options = KubeConfigOptions::default();
-    let mut config = Config::from_custom_kubeconfig(kubeconfig.clone(), &options).await?;
-    let source = TlsSource { kubeconfig, ..TlsSource::default() };
-    // The `kube` crate falls back to `HTTPS_PROXY` without reading `NO_PROXY`.
+    let mut config = Config::from_custom_kubeconfig(kubeconfig, &options).await?;
     config.proxy_url.take_if(|_| !source.has_proxy_url());
     Ok((config, source))
 }

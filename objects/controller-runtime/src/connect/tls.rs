@@ -79,6 +79,13 @@ impl TlsSource {
         reader.record_expiry(path, name == CA, &pem::certificates(content).unwrap_or_default());
     }
 
+    /// Returns whether the selected entries have certificates, or skip the server's verification.
+    pub(super) fn has_tls_settings(&self) -> bool {
+        let (cluster, user) = self.select(&self.kubeconfig);
+        let is_insecure = cluster.get("insecure-skip-tls-verify") == Some(&Value::Bool(true));
+        is_insecure || has_field(&cluster, CA) || has_field(&user, CERTIFICATE)
+    }
+
     /// Returns whether the selected cluster has a `proxy-url`.
     pub(super) fn has_proxy_url(&self) -> bool {
         text_of(&self.select(&self.kubeconfig).0, "proxy-url").is_some()

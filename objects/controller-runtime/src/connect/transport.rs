@@ -120,7 +120,7 @@ where
     let bytes_max = request.extensions().get::<ResponseBytesMax>().map_or(usize::MAX, |it| it.0);
     let (method, uri, began) = (request.method().clone(), request.uri().clone(), Instant::now());
     let exchange = async {
-        let response = http.request(request).await?;
+        let response = http.request(request).await.map_err(SendError)?;
         if is_watch && response.status().is_success() {
             let (head, body) = response.into_parts();
             let mut filter = FieldOwnersFilter::default();
@@ -140,6 +140,18 @@ where
     let code = outcome.as_ref().ok().map(Response::status);
     record_request(&method, &uri, code, (!is_watch).then(|| began.elapsed()));
     outcome
+}
+
+/// A failed request. Its message includes the root cause, such as an untrusted certificate.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {}", .0, describe_root_cause(.0))]
+struct SendError(#[source] hyper_util::client::legacy::Error);
+
+fn describe_root_cause(error: &dyn std::error::Error) -> String {
+    match error.source() {
+        Some(cause) => describe_root_cause(cause),
+        None => error.to_string(),
+    }
 }
 
 fn is_watch(uri: &Uri) -> bool {

@@ -30,7 +30,7 @@ const LEASE_TTL: Duration = Duration::from_secs(15);
 /// Renews the key of the server at this address, and updates the endpoints to list all live
 /// servers.
 pub(crate) async fn announce(registry: &Registry, ip: IpAddr, port: u16) -> Result<(), Status> {
-    let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
+    let (storage, key) = (registry.store_for(KEYS), format!("{KEYS}{ip}"));
     let existing = storage.get(&key).await.map_err(failed)?.stored;
     let value = json!({
         "apiVersion": "v1",
@@ -47,7 +47,7 @@ pub(crate) async fn announce(registry: &Registry, ip: IpAddr, port: u16) -> Resu
 
 /// Removes the address of a stopping server from the endpoints.
 pub(crate) async fn withdraw(registry: &Registry, ip: IpAddr, port: u16) -> Result<(), Status> {
-    let (storage, key) = (registry.storage(), format!("{KEYS}{ip}"));
+    let (storage, key) = (registry.store_for(KEYS), format!("{KEYS}{ip}"));
     let Some(existing) = storage.get(&key).await.map_err(failed)?.stored else { return Ok(()) };
     storage.delete_if(&key, existing.revision).await.map_err(failed)?;
     reconcile_endpoints(registry, IpFamily::of(ip), port).await
@@ -63,7 +63,7 @@ async fn reconcile_endpoints(
     port: u16,
 ) -> Result<(), Status> {
     let page = PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
-    let living = registry.storage().page(page).await.map_err(failed)?;
+    let living = registry.store_for(KEYS).page(page).await.map_err(failed)?;
     // List the addresses in key order, as kube-apiserver does.
     let mut ips: Vec<&str> =
         living.items.iter().filter_map(|it| it.key.strip_prefix(KEYS)).collect();

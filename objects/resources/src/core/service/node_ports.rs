@@ -35,7 +35,7 @@ where
     F: FnMut(&mut BTreeSet<u16>) -> Result<(), Status> + Send,
 {
     let failed = |error| errors::from_storage_error(resource, "update", &error);
-    let storage = registry.storage();
+    let storage = registry.store_for(PORTS_KEY);
     let mut stored = storage.get(PORTS_KEY).await.map_err(failed)?.stored;
     for _ in 0..ATTEMPTS_MAX {
         let mut ports = match &stored {
@@ -66,7 +66,7 @@ pub async fn taken_ports(
     registry: &Registry,
     resource: &ServedResource,
 ) -> Result<(BTreeSet<u16>, Revision), Status> {
-    let got = registry.storage().get(PORTS_KEY).await;
+    let got = registry.store_for(PORTS_KEY).get(PORTS_KEY).await;
     let got = got.map_err(|error| errors::from_storage_error(resource, "get", &error))?;
     let Some(stored) = got.stored else { return Ok((BTreeSet::new(), Revision::NONE)) };
     Ok((NodePorts::read(&stored.value)?.taken, stored.revision))
@@ -81,7 +81,7 @@ pub async fn replace_ports_at(
     revision: Revision,
 ) -> Result<bool, Status> {
     let failed = |error| errors::from_storage_error(resource, "update", &error);
-    let storage = registry.storage();
+    let storage = registry.store_for(PORTS_KEY);
     let ports = match storage.get(PORTS_KEY).await.map_err(failed)?.stored {
         Some(stored) => NodePorts::read(&stored.value)?,
         None => NodePorts::empty(),
