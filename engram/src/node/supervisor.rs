@@ -3,7 +3,7 @@
 //! Invariants: a supervised program exits when this process does; its log is bounded in size, and a
 //! full disk does not block the program.
 
-use std::io::{BufRead as _, BufReader, PipeReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, PipeReader, PipeWriter, Read as _, Write as _};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -87,11 +87,19 @@ async fn run_once(
     log: &str,
     shutdown: &CancellationToken,
 ) -> Result<Option<String>> {
-    let (mut child, output) = spawn(args)?;
-    let file = LogFile::open(Path::new(log), Some(ROTATION)).ok();
-    let (sender, last_line) = oneshot::channel();
-    let thread = std::thread::Builder::new().name("log".to_owned());
-    thread.spawn(move || drop(sender.send(copy_lines(output, file))))?;
+    let (args, file) = (args.to_vec(), LogFile::open(Path::new(log), Some(ROTATION)).ok());
+    let ((child_sender, child), (line_sender, last_line)) =
+        (oneshot::channel(), oneshot::channel());
+    let (_running, finished) = oneshot::channel::<()>();
+    let ((output, writer), runtime) = (std::io::pipe()?, tokio::runtime::Handle::current());
+    // The kernel sends the parent-death signal when the thread that started a program exits, and
+    // the runtime replaces its threads. This thread therefore lives as long as the program.
+    std::thread::Builder::new().name("program".to_owned()).spawn(move || {
+        drop(child_sender.send(runtime.block_on(async { spawn(&args, writer) })));
+        drop(line_sender.send(copy_lines(output, file)));
+        drop(finished.blocking_recv());
+    })?;
+    let mut child = child.await??;
     let Some(status) = shutdown.run_until_cancelled(child.wait()).await.transpose()? else {
         child.id().into_iter().for_each(|pid| send_signal(pid, Signal::TERM));
         if timeout(SHUTDOWN_TIMEOUT, child.wait()).await.is_err() {
@@ -105,8 +113,7 @@ async fn run_once(
     }))
 }
 
-fn spawn(args: &[String]) -> Result<(Child, PipeReader)> {
-    let (reader, writer) = std::io::pipe()?;
+fn spawn(args: &[String], writer: PipeWriter) -> Result<Child> {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).args(args);
     command.env_remove(notify::SOCKET_VARIABLE).env_remove("ENGRAM_JOIN_TOKEN");
@@ -116,7 +123,7 @@ fn spawn(args: &[String]) -> Result<(Child, PipeReader)> {
     }
     command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     // Ctrl-C reaches only this process, which stops the programs in order.
-    Ok((command.process_group(0).kill_on_drop(true).spawn()?, reader))
+    Ok(command.process_group(0).kill_on_drop(true).spawn()?)
 }
 
 /// Copies a program's output to its log file, and returns the last line that is not part of a usage
@@ -137,5 +144,30 @@ pub(super) fn send_signal(pid: u32, signal: Signal) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         // The error is ignored, because the process may have just exited.
         let _ = kill_process(pid, signal);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn program_outlives_the_runtime_thread_that_started_it() {
+        let (folder, runtime) =
+            (tempfile::tempdir().unwrap(), tokio::runtime::Runtime::new().unwrap());
+        let [flag, log] = ["flag", "log"].map(|it| folder.path().join(it).display().to_string());
+        let script = r#"exec >&- 2>&-; : >"$0"; while sleep 0.05; [ -e "$0" ]; do :; done"#;
+        let (args, shutdown) =
+            (["sh", "-c", script, &flag].map(String::from), CancellationToken::new());
+        let mut program = Box::pin(run_once(&args, &log, &shutdown));
+        let started = async {
+            while !Path::new(&flag).exists() {
+                timeout(Duration::from_millis(10), &mut program).await.unwrap_err();
+            }
+        };
+        std::thread::scope(|scope| scope.spawn(|| runtime.block_on(started)).join()).unwrap();
+        std::fs::remove_file(&flag).unwrap();
+        let end = runtime.block_on(program).unwrap().unwrap();
+        assert!(end.starts_with("exit status: 0"), "{end}");
     }
 }
