@@ -169,19 +169,13 @@ impl Shaper {
         Cow::Owned(object)
     }
 
-    /// Builds a table without rows, for a bookmark event.
-    pub(crate) fn bookmark_table(
-        &self,
-        metadata: &Value,
-        form: ResponseForm,
-        headers: Headers,
-    ) -> Value {
-        let version = match form.shape {
-            ResponseShape::Table(version) => version,
-            _ => "meta.k8s.io/v1",
+    /// Returns a converter whose table rows include at least the metadata of their objects.
+    pub(crate) fn with_metadata(&self) -> Self {
+        let include = match self.include {
+            IncludeObject::None => IncludeObject::Metadata,
+            include => include,
         };
-        let printer = self.printer(&self.facts.group, &self.facts.kind);
-        self.table(printer, [], metadata, version, headers)
+        Self { include, ..self.clone() }
     }
 
     fn printer(&self, group: &str, kind: &str) -> Columns<'_> {

@@ -197,10 +197,18 @@ impl EventWriter {
     }
 
     fn shape_event(&mut self, event_type: &str, object: &Value) -> Result<Bytes, Status> {
-        let sent_columns = std::mem::replace(&mut self.sent_columns, true);
-        let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };
+        let headers = self.take_headers();
         let shaped = self.shaper.single(object, self.form, headers)?;
         event_of(self.form, event_type, shaped.to_string().as_bytes())
+    }
+
+    /// Returns whether the next event lists a table's columns, which only the first event does.
+    fn take_headers(&mut self) -> Headers {
+        if std::mem::replace(&mut self.sent_columns, true) {
+            Headers::Hidden
+        } else {
+            Headers::Shown
+        }
     }
 
     fn bookmark(&mut self, revision: &str, end: bool) -> Result<Bytes, Status> {
@@ -214,12 +222,7 @@ impl EventWriter {
             "apiVersion": facts.api_version(),
             "metadata": metadata,
         });
-        // Compat: a bookmark is a table without rows; it lists the columns if it comes first.
-        if let ResponseShape::Table(_) = self.form.shape {
-            let sent_columns = std::mem::replace(&mut self.sent_columns, true);
-            let headers = if sent_columns { Headers::Hidden } else { Headers::Shown };
-            object = self.shaper.bookmark_table(&object["metadata"], self.form, headers);
-        } else if self.form.shape == ResponseShape::Object {
+        if matches!(self.form.shape, ResponseShape::Object | ResponseShape::Table(_)) {
             // Compat: a bookmark is an empty object of its kind, including the fields that Go
             // serializes even when empty.
             let typed = normalize(&self.resource.schema, self.resource.type_id, object);
@@ -232,9 +235,10 @@ impl EventWriter {
             if facts.group == "apps" && facts.subresource("scale").is_some() {
                 object["spec"]["replicas"] = 0.into();
             }
-        } else {
-            object = self.shaper.single(&object, self.form, Headers::Hidden)?;
         }
+        // A client needs the annotation, even if it has requested rows without objects.
+        let shaper = if end { self.shaper.with_metadata() } else { self.shaper.clone() };
+        let object = shaper.single(&object, self.form, self.take_headers())?;
         event_of(self.form, "BOOKMARK", object.to_string().as_bytes())
     }
 }

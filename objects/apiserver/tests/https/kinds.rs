@@ -155,3 +155,16 @@ async fn controller_revision_is_stored_with_go_html_escapes() {
         assert!(stored.contains(r#"{"run":"a\u003cb \u0026\u0026 c\u003ed"}"#), "{stored}");
     }
 }
+
+#[tokio::test]
+async fn watch_of_a_table_marks_the_end_of_the_initial_events_in_a_row() {
+    let server = TestServer::new(|_| {}).await;
+    let path = "/api/v1/pods?watch=1&timeoutSeconds=1&sendInitialEvents=true&includeObject=None&\
+                resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
+    let table = ("accept", "application/json;as=Table;g=meta.k8s.io;v=v1");
+    let watched = server.request("GET", path, &[table], "").await;
+    let mut events = serde_json::Deserializer::from_slice(&watched.body).into_iter::<Value>();
+    let bookmark = events.next().expect("an event").expect("JSON");
+    let annotations = &bookmark["object"]["rows"][0]["object"]["metadata"]["annotations"];
+    assert_eq!(annotations["k8s.io/initial-events-end"], "true", "{bookmark}");
+}
