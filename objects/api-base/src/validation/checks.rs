@@ -197,25 +197,36 @@ pub fn format_selector(selector: &At) -> BadValue {
 pub fn label_selector(at: &At, errors: &mut FieldErrors) {
     labels(&at.at("matchLabels"), errors);
     for expression in at.at("matchExpressions").items() {
-        let values = expression.at("values");
-        match expression.text_of("operator") {
-            "In" | "NotIn" if values.is_empty() => {
-                values.required(errors, "must be specified when `operator` is 'In' or 'NotIn'");
-            }
-            "Exists" | "DoesNotExist" if !values.is_empty() => values.forbidden(
-                errors,
-                "may not be specified when `operator` is 'Exists' or 'DoesNotExist'",
-            ),
-            "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
-            operator => expression.at("operator").invalid_as(
-                errors,
-                operator,
-                "not a valid selector operator",
-            ),
+        if !requirement_values(&expression, errors) {
+            let operator = expression.at("operator");
+            operator.invalid_as(errors, operator.text(), "not a valid selector operator");
         }
-        format(&expression.at("key"), errors, formats::qualified_name);
-        for value in values.items() {
-            format(&value, errors, formats::label_value);
+        requirement_labels(&expression, errors);
+    }
+}
+
+/// Validates that a selector's requirement has values exactly if its operator needs them. Returns
+/// whether the operator is one of `In`, `NotIn`, `Exists` and `DoesNotExist`.
+pub fn requirement_values(requirement: &At, errors: &mut FieldErrors) -> bool {
+    let values = requirement.at("values");
+    match requirement.text_of("operator") {
+        "In" | "NotIn" if values.is_empty() => {
+            values.required(errors, "must be specified when `operator` is 'In' or 'NotIn'");
         }
+        "Exists" | "DoesNotExist" if !values.is_empty() => values.forbidden(
+            errors,
+            "may not be specified when `operator` is 'Exists' or 'DoesNotExist'",
+        ),
+        "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
+        _ => return false,
+    }
+    true
+}
+
+/// Validates that the key and the values of a selector's requirement are those of labels.
+pub fn requirement_labels(requirement: &At, errors: &mut FieldErrors) {
+    format(&requirement.at("key"), errors, formats::qualified_name);
+    for value in requirement.at("values").items() {
+        format(&value, errors, formats::label_value);
     }
 }

@@ -7,6 +7,8 @@ use api_base::access::authz::{Authorizers, Verdict};
 use api_base::access::user::User;
 use api_base::selector::{FieldSelector, FieldTerm, LabelSelector};
 use api_base::status::{BadValue, FieldErrors, FieldPath, Status};
+use api_base::validation::at::At;
+use api_base::validation::checks;
 use schema::Value;
 use serde_json::json;
 
@@ -35,12 +37,13 @@ pub(super) async fn evaluate(
     let named = named_user(spec);
     let user = if let ReviewSubject::Caller(user) = about { user } else { &named };
     let on = &spec["resourceAttributes"];
-    let (fields, mut faults) = parse_selectors(on);
+    let (fields, fields_fault) = parse_fields(&on["fieldSelector"]);
+    let (labels, labels_fault) = parse_labels(&on["labelSelector"]);
     let version = Some(text(on, "version")).filter(|it| !it.is_empty()).unwrap_or("*");
-    let details = ActionDetails { version, labels: &label_selector(&on["labelSelector"]) };
+    let details = ActionDetails { version, labels: &labels.join(",") };
     let Verdict { is_allowed, is_denied, reason, error } =
         authorizers.decide(&action(user, spec, &fields), details).await;
-    faults.extend(error.as_deref());
+    let faults: Vec<String> = [error, fields_fault, labels_fault].into_iter().flatten().collect();
     let mut status = json!({"allowed": is_allowed});
     if is_denied {
         status["denied"] = true.into();
@@ -49,7 +52,6 @@ pub(super) async fn evaluate(
         status["reason"] = reason.into();
     }
     if !faults.is_empty() {
-        faults.sort_unstable();
         status["evaluationError"] = faults.join("; ").into();
     }
     Ok(status)
@@ -114,39 +116,47 @@ fn action<'a>(user: &'a User, spec: &'a Value, fields: &'a [FieldTerm]) -> Actio
     Action::on(user, text(on, "verb"), objects)
 }
 
-/// Returns the field selector terms of a review, and a message for each selector that cannot be
-/// parsed.
-fn parse_selectors(on: &Value) -> (Vec<FieldTerm>, Vec<&'static str>) {
-    let mut faults = Vec::new();
-    let selector = &on["fieldSelector"];
-    let mut fields = match FieldSelector::terms_of(text(selector, "rawSelector")) {
-        Ok(terms) => terms,
-        Err(_) => {
-            faults.push("spec.resourceAttributes.fieldSelector ignored due to parse error");
-            Vec::new()
-        }
-    };
-    for requirement in selector["requirements"].as_array().into_iter().flatten() {
-        let equal = text(requirement, "operator") == "In";
-        if let [value] = &texts(&requirement["values"])[..] {
-            let field = text(requirement, "key").to_owned();
-            fields.push(FieldTerm { field, equal, value: value.clone() });
-        }
-    }
-    if LabelSelector::parse(text(&on["labelSelector"], "rawSelector")).is_err() {
-        faults.push("spec.resourceAttributes.labelSelector ignored due to parse error");
-    }
-    (fields, faults)
+/// Returns the terms of a review's field selector, and a message if a part of it was ignored.
+fn parse_fields(selector: &Value) -> (Vec<FieldTerm>, Option<String>) {
+    let raw = FieldSelector::terms_of(text(selector, "rawSelector")).ok();
+    collect_terms("fieldSelector", selector, raw, |requirement| {
+        let operator = text(requirement, "operator");
+        let [value] = <[String; 1]>::try_from(texts(&requirement["values"])).ok()?;
+        let field = text(requirement, "key").to_owned();
+        let term = FieldTerm { field, equal: operator == "In", value };
+        matches!(operator, "In" | "NotIn").then_some(term)
+    })
 }
 
-/// Returns the text of a review's label selector. Invalid requirements select everything.
-fn label_selector(selector: &Value) -> String {
-    match text(selector, "rawSelector") {
-        "" => LabelSelector::from_object(&json!({"matchExpressions": selector["requirements"]}))
-            .map(|selector| selector.to_string())
-            .unwrap_or_default(),
-        raw => raw.to_owned(),
-    }
+/// Returns the terms of a review's label selector, and a message if a part of it was ignored.
+fn parse_labels(selector: &Value) -> (Vec<String>, Option<String>) {
+    let raw = match text(selector, "rawSelector") {
+        "" => Some(Vec::new()),
+        raw => LabelSelector::parse(raw).ok().map(|_| vec![raw.to_owned()]),
+    };
+    collect_terms("labelSelector", selector, raw, |requirement| {
+        let term = LabelSelector::from_object(&json!({"matchExpressions": [requirement]}));
+        term.ok().map(|term| term.to_string())
+    })
+}
+
+/// Adds a selector's requirements to the terms of its `rawSelector`. Ignoring a term that does not
+/// parse is safe, because the review is then about more objects than the request.
+fn collect_terms<T>(
+    name: &str,
+    selector: &Value,
+    raw: Option<Vec<T>>,
+    parse: impl Fn(&Value) -> Option<T>,
+) -> (Vec<T>, Option<String>) {
+    let parsed: Vec<_> =
+        selector["requirements"].as_array().into_iter().flatten().map(parse).collect();
+    let has_fault = raw.is_none() || parsed.iter().any(Option::is_none);
+    let terms: Vec<T> = raw.into_iter().flatten().chain(parsed.into_iter().flatten()).collect();
+    let effect = if terms.is_empty() { "ignored" } else { "partially ignored" };
+    (
+        terms,
+        has_fault.then(|| format!("spec.resourceAttributes.{name} {effect} due to parse error")),
+    )
 }
 
 fn validate_review(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {
@@ -168,9 +178,7 @@ fn validate_review(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {
             errors.invalid(&path.child("user"), "", message);
         }
     }
-    for selector in ["fieldSelector", "labelSelector"] {
-        validate_selector(&objects[selector], &path, selector, &mut errors);
-    }
+    validate_selectors(&At::root(review).at("spec.resourceAttributes"), &mut errors);
     if let ReviewSubject::NamedIn(namespace) = about {
         let message = "must match metadata.namespace";
         if !objects.is_null() && text(objects, "namespace") != namespace {
@@ -187,23 +195,31 @@ fn validate_review(about: ReviewSubject<'_>, review: &Value) -> FieldErrors {
     errors
 }
 
-fn validate_selector(selector: &Value, spec: &FieldPath, name: &str, errors: &mut FieldErrors) {
-    if selector.is_null() {
-        return;
+/// Validates the selectors of a review. Compat: a newer client may send an unknown operator.
+fn validate_selectors(on: &At, errors: &mut FieldErrors) {
+    validate_selector_form(&on.at("fieldSelector"), errors);
+    for requirement in on.at("fieldSelector.requirements").items() {
+        if requirement.text_of("key").is_empty() {
+            requirement.at("key").required(errors, "must be specified");
+        }
+        checks::requirement_values(&requirement, errors);
     }
-    let path = spec.child("resourceAttributes").child(name);
-    let raw = text(selector, "rawSelector");
-    let has_terms = selector["requirements"].as_array().is_some_and(|list| !list.is_empty());
-    if !raw.is_empty() && has_terms {
-        let message = "may not specified at the same time as requirements";
-        errors.invalid(&path.child("rawSelector"), raw, message);
+    validate_selector_form(&on.at("labelSelector"), errors);
+    for requirement in on.at("labelSelector.requirements").items() {
+        checks::requirement_values(&requirement, errors);
+        checks::requirement_labels(&requirement, errors);
     }
-    if raw.is_empty() && !has_terms {
-        let message = format!(
-            "when spec.resourceAttributes.{name} is specified, requirements or rawSelector is \
-             required"
-        );
-        errors.required(&path.child("requirements"), message);
+}
+
+fn validate_selector_form(selector: &At, errors: &mut FieldErrors) {
+    let (raw, requirements) = (selector.at("rawSelector"), selector.at("requirements"));
+    if !raw.is_empty() && !requirements.is_empty() {
+        raw.invalid(errors, "may not specified at the same time as requirements");
+    }
+    if selector.is_set() && raw.is_empty() && requirements.is_empty() {
+        let path = selector.path();
+        let message = format!("when {path} is specified, requirements or rawSelector is required");
+        requirements.required(errors, message);
     }
 }
 

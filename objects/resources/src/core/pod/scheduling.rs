@@ -80,16 +80,10 @@ fn validate_node_term(term: &At, check_values: bool, errors: &mut FieldErrors) {
 fn validate_node_requirement(requirement: &At, check_values: bool, errors: &mut FieldErrors) {
     let (values, operator) = (requirement.at("values"), requirement.at("operator"));
     match operator.text() {
-        "In" | "NotIn" if values.is_empty() => {
-            values.required(errors, "must be specified when `operator` is 'In' or 'NotIn'");
-        }
-        "Exists" | "DoesNotExist" if !values.is_empty() => values.forbidden(
-            errors,
-            "may not be specified when `operator` is 'Exists' or 'DoesNotExist'",
-        ),
         "Gt" | "Lt" if values.len() != 1 => values
             .required(errors, "must be specified single value when `operator` is 'Lt' or 'Gt'"),
-        "In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt" => {}
+        "Gt" | "Lt" => {}
+        _ if checks::requirement_values(requirement, errors) => {}
         text => operator.invalid_as(errors, text, "not a valid selector operator"),
     }
     checks::format(&requirement.at("key"), errors, formats::qualified_name);
