@@ -27,6 +27,7 @@ impl StoredReader for CustomRules {
         }
         self.schema.prune(&mut value);
         self.schema.drop_nulls(&mut value);
+        self.schema.repair_resources(&mut value);
         // If there are several versions, the storage has already applied the defaults of the
         // version that the object was written in.
         if !self.versions.has_several_versions() {

@@ -1,5 +1,6 @@
 //! Handles resources embedded in an object (`x-kubernetes-embedded-resource`).
 
+use serde_json::json;
 use values::formats;
 
 use super::faults::FAULTS_MAX;
@@ -20,6 +21,29 @@ impl StructuralSchema {
         })?;
         dropped.sort_unstable();
         Ok(dropped)
+    }
+
+    /// Normalizes the embedded resources of a stored object. Fields of the wrong type, which an
+    /// earlier schema may have allowed, are dropped, so that the object can still be updated.
+    pub fn repair_resources(&self, object: &mut Value) {
+        let repaired = self.each_resource(&SchemaPath::Root(""), object, &mut |at, resource| {
+            let is_valid = |mut part: Value| normalize(at, &mut part, &mut Vec::new()).is_ok();
+            let Value::Object(fields) = resource else { return Ok(()) };
+            fields.retain(|name, value| match (name.as_str(), value) {
+                ("apiVersion" | "kind", value) => value.is_string(),
+                ("metadata", Value::Object(metadata)) => {
+                    metadata.retain(|name, value| {
+                        is_valid(json!({"metadata": {name.as_str(): *value}}))
+                    });
+                    true
+                }
+                _ => true,
+            });
+            // Compat: metadata that is not an object is kept.
+            let has_metadata = resource["metadata"].is_object();
+            if has_metadata { normalize(at, resource, &mut Vec::new()) } else { Ok(()) }
+        });
+        debug_assert!(repaired.is_ok(), "only valid fields remain");
     }
 
     /// Validates `apiVersion` and `kind` of all embedded resources, and calls `look` with the
