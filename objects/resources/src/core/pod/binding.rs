@@ -62,8 +62,13 @@ fn check_binding(binding: &Value) -> Result<(), Status> {
     if !matches!(kind, "" | "Node") {
         errors.not_supported(&path.child("kind"), kind, &["Node", "<empty>"]);
     }
-    if target["name"].as_str().unwrap_or_default().is_empty() {
+    let name = target["name"].as_str().unwrap_or_default();
+    if name.is_empty() {
         errors.required(&path.child("name"), "");
+    } else if errors.is_empty() {
+        for message in values::formats::dns_subdomain(name) {
+            errors.invalid(&path.child("name"), name, message);
+        }
     }
     match errors.aggregate() {
         None => Ok(()),

@@ -6,6 +6,7 @@
 
 use api_base::access::issuer::Issuer;
 use api_base::status::{FieldErrors, FieldPath, Status, quoted};
+use api_base::validation::at::At;
 use api_storage::storage::Revision;
 use jiff::Timestamp;
 use registry::object::{self, set};
@@ -125,7 +126,17 @@ impl TokenSpec {
             errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
         }
         let attestations = &spec["attestations"];
-        if attestations.as_object().is_some_and(|map| !map.is_empty()) {
+        if is_webhook(&spec["boundObjectRef"]) {
+            if audiences.len() != 1 {
+                let message = "must be length 1 when bound to a webhook config";
+                errors.invalid(
+                    &FieldPath::new("spec").child("audiences"),
+                    json!(audiences),
+                    message,
+                );
+            }
+            validate_attestations(&At::root(request).at("spec.attestations"), &mut errors);
+        } else if attestations.as_object().is_some_and(|map| !map.is_empty()) {
             errors = FieldErrors::new();
             let message =
                 "attestations may only be specified with a webhook bound object reference";
@@ -135,6 +146,34 @@ impl TokenSpec {
             Ok(TokenSpec { audiences, seconds })
         } else {
             Err(Status::invalid(GROUP, KIND, "", errors))
+        }
+    }
+}
+
+fn is_webhook(reference: &Value) -> bool {
+    let kinds = ["MutatingWebhookConfiguration", "ValidatingWebhookConfiguration"];
+    reference["apiVersion"] == "admissionregistration.k8s.io/v1"
+        && kinds.iter().any(|kind| reference["kind"] == *kind)
+}
+
+/// Validates the request for a webhook's token. Compat: a valid request is rejected later, because
+/// the feature is off.
+fn validate_attestations(attestations: &At, errors: &mut FieldErrors) {
+    const KEY: &str = "admissionReviewAPIGroups";
+    let [(key, groups)] = attestations.entries().take(2).collect::<Vec<_>>()[..] else {
+        let message = format!("webhook bound requests require exactly one {KEY} attestation");
+        return attestations.invalid(errors, message);
+    };
+    let group = groups.index(0);
+    match group.text() {
+        _ if key != KEY => groups.not_supported_as(errors, key.into(), &[KEY]),
+        _ if groups.len() != 1 => groups.invalid(errors, "must specify a single value"),
+        "" => group.invalid(errors, "may not be an empty string"),
+        "*" => {}
+        name => {
+            for reason in values::formats::dns_subdomain(name) {
+                group.invalid(errors, format!("must specify a valid API Group: {reason}"));
+            }
         }
     }
 }
@@ -175,11 +214,17 @@ async fn bound_object(
         ("", "Secret") => ("secrets", "secret"),
         ("", "Node") => ("nodes", "node"),
         _ => {
-            let text =
+            let mut text =
                 format!("cannot bind token to object of type {group}/{version}, Kind={kind}");
+            if is_webhook(reference) {
+                text.push_str(" (feature gate APIServerWebhookAuthenticationToken is disabled)");
+            }
             return Err(Status::bad_request(text));
         }
     };
+    if name.is_empty() {
+        return Err(Status::bad_request("Name parameter required."));
+    }
     let resource = registry.resource("", "v1", plural).ok_or_else(Status::no_such_path)?;
     let found = registry.get_latest(&resource, &target.namespace, name).await?;
     let found = found.ok_or_else(|| Status::not_found("", plural, name))?.value;
