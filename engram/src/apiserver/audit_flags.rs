@@ -1,7 +1,9 @@
 //! The flags of `engram apiserver` that configure the audit log.
 
+use std::fs::DirBuilder;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -81,7 +83,9 @@ pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>> {
         None => None,
         Some("-") => Some(Box::new(io::stdout())),
         Some(path) => {
-            let file = LogFile::open(Path::new(path), Some(rotation));
+            let folder = Path::new(path).parent().unwrap_or(Path::new("."));
+            let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
+            let file = created.and_then(|()| LogFile::open(Path::new(path), Some(rotation)));
             Some(Box::new(file.map_err(|error| anyhow!("--audit-log-path={path}: {error}"))?))
         }
     };
