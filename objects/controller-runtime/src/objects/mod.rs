@@ -4,6 +4,7 @@
 
 pub mod claims;
 pub mod device_taints;
+pub mod migrated_volumes;
 pub mod node_selector;
 pub mod ownership;
 pub mod pods;

@@ -10,6 +10,7 @@ use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult};
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::migrated_volumes::MigratedVolume;
 use controller_runtime::queue::Queue;
 use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
@@ -17,7 +18,6 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::{Client, ResourceExt};
 
 use super::fields::{ClaimFields, SIZE_BEFORE_RESIZE, VolumeFields};
-use super::migration::MigratedVolume;
 
 const RESIZER: &str = "volume.kubernetes.io/storage-resizer";
 

@@ -6,7 +6,6 @@ pub mod ephemeral;
 pub mod expander;
 mod fields;
 pub mod folders;
-mod migration;
 mod pod_claims;
 pub mod protection;
 

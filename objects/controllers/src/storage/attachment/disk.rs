@@ -2,12 +2,12 @@
 //!
 //! Compat: kubelets compute the same names, and wait for them in the node's status.
 
+use controller_runtime::objects::migrated_volumes::MigratedVolume;
 use credentials::digest::sha256_hex;
 use k8s_openapi::api::core::v1::{FCVolumeSource, PersistentVolume, Volume};
 use kube::ResourceExt;
 
 use crate::storage::fields::VolumeFields;
-use crate::storage::migration::MigratedVolume;
 
 const CSI: &str = "kubernetes.io/csi/";
 

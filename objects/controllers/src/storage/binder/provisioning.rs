@@ -4,8 +4,9 @@
 use std::cmp::Reverse;
 
 use controller_runtime::api::requests::update;
-use controller_runtime::error::Error;
+use controller_runtime::error::{Error, is_conflict, message_of};
 use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::migrated_volumes::driver_for;
 use controller_runtime::objects::ownership::is_being_deleted;
 use controller_runtime::objects::pods::node_name;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
@@ -14,7 +15,6 @@ use kube::ResourceExt;
 
 use super::VolumeBinder;
 use crate::storage::fields::{ClaimFields, VolumeFields};
-use crate::storage::migration::driver_for;
 
 pub(super) const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 pub(super) const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
@@ -114,7 +114,12 @@ impl VolumeBinder {
     ) -> Result<(), Error> {
         if claim.annotations().get(PROVISIONER[0]).is_none_or(|named| named != provisioner) {
             claim.annotations_mut().extend(PROVISIONER.map(|key| (key.into(), provisioner.into())));
-            update(&self.client, &claim).await?;
+            update(&self.client, &claim).await.inspect_err(|error| {
+                if !is_conflict(error) {
+                    let message = format!("Error saving claim: {}", message_of(error));
+                    self.recorder.warning(&claim, "ProvisioningFailed", message);
+                }
+            })?;
         }
         let message = format!(
             "Waiting for a volume to be created either by the external provisioner '{provisioner}' \

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::migrated_volumes::{MigratedVolume, driver_for};
 
 use super::volume_binding::{class_name, volume_key};
 use super::{Cycle, PreFilter, Rejection, RejectionReason, occupied_if, per_node};
@@ -10,6 +11,9 @@ use crate::snapshot::PodInfo;
 
 /// A CSI driver's name and the ID of a volume within that driver.
 type DriverVolume = (String, String);
+
+/// Compat: kube-scheduler counts the volumes of all replaced plugins except these.
+const UNCOUNTED_PLUGINS: [&str; 2] = ["kubernetes.io/azure-file", "kubernetes.io/vsphere-volume"];
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     let wanted: BTreeSet<_> = volumes_of(cycle, cycle.pod).collect();
@@ -48,14 +52,26 @@ fn must_be_installed(cycle: &Cycle<'_>, driver: &str) -> bool {
 /// provisioner.
 fn volumes_of<'a>(cycle: &'a Cycle<'a>, pod: &'a PodInfo) -> impl Iterator<Item = DriverVolume> {
     pod.volumes().iter().filter_map(|volume| {
-        let key = pod.claim_of(volume)?;
+        let Some(key) = pod.claim_of(volume) else {
+            return migrated_volume(MigratedVolume::from_inline_disk(volume)?);
+        };
         let claim = cycle.objects.claims.get(&key)?;
         if let Some(volume) = volume_key(&claim) {
-            return csi_volume(cycle, &volume);
+            return csi_volume(cycle, &volume).or_else(|| {
+                let volume = cycle.objects.volumes.get(&volume)?;
+                migrated_volume(MigratedVolume::from_volume(&volume)?)
+            });
         }
         let class = cycle.objects.storage_classes.get(&ObjectKey::new("", class_name(&claim)))?;
-        Some((class.provisioner.clone(), format!("claim {key}")))
+        let plugin = class.provisioner.as_str();
+        let driver = driver_for(plugin).unwrap_or(plugin);
+        (!UNCOUNTED_PLUGINS.contains(&plugin)).then(|| (driver.to_owned(), format!("claim {key}")))
     })
+}
+
+fn migrated_volume(volume: MigratedVolume) -> Option<DriverVolume> {
+    let handle = volume.handle.filter(|_| !UNCOUNTED_PLUGINS.contains(&volume.plugin.as_str()))?;
+    Some((volume.driver.to_owned(), handle))
 }
 
 fn csi_volume(cycle: &Cycle<'_>, key: &ObjectKey) -> Option<DriverVolume> {

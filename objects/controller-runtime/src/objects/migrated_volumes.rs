@@ -1,10 +1,12 @@
 //! Volume types that were once built into Kubernetes and are served by CSI drivers now.
 
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{
+    CinderPersistentVolumeSource, PersistentVolume, PersistentVolumeSpec, Volume,
+};
 use kube::ResourceExt;
 
 /// Returns the CSI driver that replaces an in-tree plugin.
-pub(super) fn driver_for(plugin: &str) -> Option<&'static str> {
+pub fn driver_for(plugin: &str) -> Option<&'static str> {
     Some(match plugin.strip_prefix("kubernetes.io/")? {
         "aws-ebs" => "ebs.csi.aws.com",
         "azure-disk" => "disk.csi.azure.com",
@@ -18,15 +20,40 @@ pub(super) fn driver_for(plugin: &str) -> Option<&'static str> {
 }
 
 /// A volume of an in-tree plugin that a CSI driver has replaced.
-pub(super) struct MigratedVolume {
-    pub(super) plugin: String,
-    pub(super) driver: &'static str,
+#[derive(Debug)]
+pub struct MigratedVolume {
+    /// The name of the in-tree plugin.
+    pub plugin: String,
+    /// The name of the CSI driver.
+    pub driver: &'static str,
     /// The CSI volume handle, or `None` for file shares, which are not attached.
-    pub(super) handle: Option<String>,
+    pub handle: Option<String>,
 }
 
 impl MigratedVolume {
-    pub(super) fn from_volume(volume: &PersistentVolume) -> Option<Self> {
+    /// Translates a disk that a pod names directly.
+    pub fn from_inline_disk(volume: &Volume) -> Option<Self> {
+        // Almost every pod has a projected volume, and the scheduler asks for each pod of a node.
+        if volume.projected.is_some() {
+            return None;
+        }
+        let spec = PersistentVolumeSpec {
+            aws_elastic_block_store: volume.aws_elastic_block_store.clone(),
+            azure_disk: volume.azure_disk.clone(),
+            cinder: volume.cinder.as_ref().map(|it| CinderPersistentVolumeSource {
+                volume_id: it.volume_id.clone(),
+                ..Default::default()
+            }),
+            gce_persistent_disk: volume.gce_persistent_disk.clone(),
+            portworx_volume: volume.portworx_volume.clone(),
+            vsphere_volume: volume.vsphere_volume.clone(),
+            ..Default::default()
+        };
+        Self::from_volume(&PersistentVolume { spec: Some(spec), ..Default::default() })
+    }
+
+    /// Translates a PersistentVolume. Returns `None` if its type has not been replaced.
+    pub fn from_volume(volume: &PersistentVolume) -> Option<Self> {
         let spec = volume.spec.as_ref()?;
         let last_part = |id: &str| id.trim_end_matches('/').rsplit('/').next().map(str::to_owned);
         let sources = [
