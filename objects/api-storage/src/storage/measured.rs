@@ -52,15 +52,29 @@ impl MeasuredStorage {
         operation: &str,
         request: impl Future<Output = Result<T, StorageError>>,
     ) -> Result<T, StorageError> {
-        let began = Instant::now();
-        let outcome = request.await;
         let labels = [operation, &self.group, &self.resource];
-        METRICS.durations.series(labels).observe(began.elapsed().as_secs_f64());
-        METRICS.requests.series(labels).inc();
-        if outcome.is_err() {
-            METRICS.errors.series(labels).inc();
-        }
+        let mut running = RunningRequest { labels, began: Instant::now(), has_succeeded: false };
+        let outcome = request.await;
+        running.has_succeeded = outcome.is_ok();
+        drop(running);
         outcome
+    }
+}
+
+/// A guard that records a request when it is dropped, so that a cancelled request is an error.
+struct RunningRequest<'a> {
+    labels: [&'a str; 3],
+    began: Instant,
+    has_succeeded: bool,
+}
+
+impl Drop for RunningRequest<'_> {
+    fn drop(&mut self) {
+        METRICS.durations.series(self.labels).observe(self.began.elapsed().as_secs_f64());
+        METRICS.requests.series(self.labels).inc();
+        if !self.has_succeeded {
+            METRICS.errors.series(self.labels).inc();
+        }
     }
 }
 

@@ -24,7 +24,8 @@ const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 const METRICS_PROTOBUF: &str =
     "application/vnd.google.protobuf; proto=io.prometheus.client.MetricFamily; encoding=delimited";
 const TEXT_WARNING: &str = "Warning: This endpoint is not meant to be machine parseable, has no \
-                            formatting compatibility guarantees and is for debugging purposes only.";
+                            formatting compatibility guarantees and is for debugging purposes \
+                            only.";
 
 static CHECK_STATES: LazyLock<Family<IntGauge, 2>> = LazyLock::new(|| {
     Family::gauge("kubernetes_healthcheck", "1 if the check last passed.", ["name", "type"])
@@ -114,6 +115,9 @@ fn report_probe(probe: &str, checks: Vec<CheckResult>, query: &Query) -> HttpRes
             Some(_) => (format!("[-]{name} failed: reason withheld\n"), "error"),
         };
         text += &line;
+        if let Some(reason) = &fault {
+            tracing::debug!(probe, check = name, reason, "a health check failed");
+        }
         has_failed |= fault.is_some();
         CHECK_STATES.series([&name, probe]).set(fault.is_none().into());
         CHECK_COUNTS.series([&name, probe, status]).inc();
@@ -153,7 +157,9 @@ fn describe_process(component: &str, kind: &str, accept: &str) -> HttpResponse {
     let Some(process) = ProcessInfo::current() else { return response::no_such_page() };
     let mut paths =
         Vec::from_iter(PATHS.into_iter().filter(|it| !matches!(*it, "/metrics/slis" | "/statusz")));
-    paths.extend((component == "kube-apiserver").then_some("/version"));
+    if component == "apiserver" {
+        paths.extend(["/statusz", "/version"]);
+    }
     let (text, mut object) = match kind {
         "Flagz" => process.describe_flags(),
         _ => process.describe_status(&paths),

@@ -28,7 +28,7 @@ use super::body::RequestBody;
 use super::completion::EarlyResponse;
 use super::inflight::{self, InflightPermit};
 use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
-use super::metrics::{GaugeGuard, Labels};
+use super::metrics::{AbandonGuard, AlreadyCounted, GaugeGuard, Labels};
 use super::request_info::{self, RequestInfo};
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
@@ -130,8 +130,10 @@ impl ApiState {
         if let Some(class) = notes.class {
             inflight::add_class_headers(&class, response.headers_mut());
         }
-        let took = (!notes.is_dropped).then(|| began.elapsed());
-        self.metrics.record_request(&notes.labels, response.status(), took);
+        if response.extensions().get::<AlreadyCounted>().is_none() {
+            let took = (!notes.is_dropped).then(|| began.elapsed());
+            self.metrics.record_request(&notes.labels, response.status(), took);
+        }
         response::compress(response, &accept_encoding).await
     }
 
@@ -281,7 +283,10 @@ impl ApiState {
     ) -> HttpResponse {
         let gauge = if info.writes() { &self.metrics.mutating } else { &self.metrics.reading };
         let _counted = GaugeGuard::new(gauge);
-        if let Ok(response) = tokio::time::timeout_at(deadline.at, &mut handler).await {
+        let abandoned = AbandonGuard::new(&self.metrics, info);
+        let outcome = tokio::time::timeout_at(deadline.at, &mut handler).await;
+        abandoned.disarm();
+        if let Ok(response) = outcome {
             return response;
         }
         self.metrics.record_termination(info, StatusCode::GATEWAY_TIMEOUT);
@@ -289,9 +294,12 @@ impl ApiState {
         let has_written = WriteProgress::current().is_some_and(|it| it.has_started());
         let Some(early) = early.filter(|_| has_written) else { return late };
         add_standard_headers(&mut late, id);
+        self.metrics.record_request(&Labels::of(info), late.status(), Some(deadline.timeout));
         // The client may have disconnected.
         drop(early.send(late));
-        handler.await
+        let mut response = handler.await;
+        response.extensions_mut().insert(AlreadyCounted);
+        response
     }
 
     /// Passes a request to an extension server, or to the handler of its resource or page.

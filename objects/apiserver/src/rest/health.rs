@@ -16,6 +16,10 @@ const READINESS_ONLY: [&str; 2] = ["etcd-readiness", SHUTDOWN_CHECK];
 /// The interval at which the log is probed. *Source*: kube-apiserver's `log` check.
 const LOG_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
+/// How long an unfinished startup step fails `/livez`. A restart does not help a server that waits
+/// longer, such as for a KMS plugin. *Source*: kube-apiserver's `--storage-initialization-timeout`.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A single health check, which passes or fails.
 pub trait HealthCheck: Send + Sync {
     /// Returns the name of the check as used in paths, such as `etcd`.
@@ -24,6 +28,10 @@ pub trait HealthCheck: Send + Sync {
     fn fault(&self) -> Option<String>;
     /// Returns whether this is a liveness check: a process that fails it should be stopped.
     fn is_vital(&self) -> bool;
+    /// Returns the result that `/livez` reports for a liveness check.
+    fn liveness_fault(&self) -> Option<String> {
+        self.fault()
+    }
     /// Returns the series that the check adds to `/metrics`.
     fn metrics(&self) -> Vec<MetricFamily> {
         Vec::new()
@@ -35,6 +43,8 @@ pub trait HealthCheck: Send + Sync {
 pub struct StartupStep {
     name: &'static str,
     vital: bool,
+    /// The time from which a failure no longer affects `/livez`.
+    tolerated_from: Option<Instant>,
     open: watch::Sender<Option<String>>,
 }
 
@@ -44,6 +54,7 @@ impl StartupStep {
         Arc::new(StartupStep {
             name,
             vital: false,
+            tolerated_from: None,
             open: watch::Sender::new(Some(reason.to_owned())),
         })
     }
@@ -52,12 +63,19 @@ impl StartupStep {
     /// work.
     pub fn vital(name: &'static str, reason: &str) -> Arc<Self> {
         let open = watch::Sender::new(Some(reason.to_owned()));
-        Arc::new(StartupStep { name, vital: true, open })
+        Arc::new(StartupStep { name, vital: true, tolerated_from: None, open })
+    }
+
+    /// Creates the check of a post-start hook, which affects liveness for a limited time.
+    pub(crate) fn hook(name: &'static str) -> Arc<Self> {
+        let open = watch::Sender::new(Some("not finished".to_owned()));
+        let tolerated_from = Some(Instant::now() + STARTUP_TIMEOUT);
+        Arc::new(StartupStep { name, vital: true, tolerated_from, open })
     }
 
     /// Returns a check that reports the state of this step under another name.
     pub(crate) fn alias(&self, name: &'static str) -> Arc<dyn HealthCheck> {
-        Arc::new(StartupStep { name, vital: self.vital, open: self.open.clone() })
+        Arc::new(StartupStep { name, open: self.open.clone(), ..*self })
     }
 
     /// Marks the step as done, so that the check passes.
@@ -88,6 +106,10 @@ impl HealthCheck for StartupStep {
 
     fn is_vital(&self) -> bool {
         self.vital
+    }
+
+    fn liveness_fault(&self) -> Option<String> {
+        self.fault().filter(|_| self.tolerated_from.is_none_or(|from| Instant::now() < from))
     }
 }
 
@@ -185,7 +207,11 @@ impl Health {
             "livez" => check.is_vital(),
             _ => true,
         });
-        checks.map(|check| (check.name().to_owned(), check.fault())).collect()
+        let run = |check: &Arc<dyn HealthCheck>| {
+            let fault = if probe == "livez" { check.liveness_fault() } else { check.fault() };
+            (check.name().to_owned(), fault)
+        };
+        checks.map(run).collect()
     }
 
     pub(crate) fn paths(&self) -> Vec<String> {

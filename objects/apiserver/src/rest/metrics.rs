@@ -19,7 +19,7 @@ use super::request_info::RequestInfo;
 /// The bounds for the remaining lifetime of client certificates. *Source*: kube-apiserver.
 const EXPIRY_BUCKETS_HOURS: [f64; 14] =
     [0., 0.5, 1., 2., 6., 12., 24., 48., 96., 168., 720., 2160., 4320., 8640.];
-/// The limit for each histogram, because the series of a deleted custom resource remain.
+/// The limit for each metric, because the series of a deleted custom resource remain.
 const SERIES_MAX: usize = 20_000;
 /// The labels that all request metrics have.
 const LABELS: [&str; 7] =
@@ -152,7 +152,8 @@ impl ApiMetrics {
                 "apiserver_request_total",
                 "Requests handled.",
                 append(LABELS, &["dry_run", "code"]),
-            ),
+            )
+            .limit(SERIES_MAX),
             durations: Family::histogram(
                 "apiserver_request_duration_seconds",
                 "Time until the response headers were ready.",
@@ -171,7 +172,8 @@ impl ApiMetrics {
                 "apiserver_request_terminations_total",
                 "Requests that the server ended because of overload or a timeout.",
                 append(LABELS, &["code"]),
-            ),
+            )
+            .limit(SERIES_MAX),
             client_expiry: expiries.series([]),
             expiries,
             reading: inflight.series(["readOnly"]),
@@ -232,3 +234,35 @@ impl ApiMetrics {
         ]
     }
 }
+
+/// A guard that counts a request as failed if its handler is dropped, which happens when the client
+/// gives up. Compat: kube-apiserver counts a termination with 504, and a request with 500.
+pub(crate) struct AbandonGuard<'a> {
+    metrics: &'a ApiMetrics,
+    info: Option<&'a RequestInfo>,
+    began: Instant,
+}
+
+impl<'a> AbandonGuard<'a> {
+    pub(crate) fn new(metrics: &'a ApiMetrics, info: &'a RequestInfo) -> Self {
+        Self { metrics, info: Some(info), began: Instant::now() }
+    }
+
+    pub(crate) fn disarm(mut self) {
+        self.info.take();
+    }
+}
+
+impl Drop for AbandonGuard<'_> {
+    fn drop(&mut self) {
+        // A panic has a response, which is counted.
+        let Some(info) = self.info.filter(|_| !std::thread::panicking()) else { return };
+        self.metrics.record_termination(info, StatusCode::GATEWAY_TIMEOUT);
+        let took = Some(self.began.elapsed());
+        self.metrics.record_request(&Labels::of(info), StatusCode::INTERNAL_SERVER_ERROR, took);
+    }
+}
+
+/// Marks the late result of a write whose timeout has already been counted.
+#[derive(Clone)]
+pub(crate) struct AlreadyCounted;

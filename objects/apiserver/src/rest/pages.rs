@@ -67,7 +67,7 @@ pub(crate) async fn handle(
 
 impl Diagnostics for ApiState {
     fn component(&self) -> &'static str {
-        "kube-apiserver"
+        "apiserver"
     }
 
     fn run_checks(&self, probe: &str) -> Vec<CheckResult> {

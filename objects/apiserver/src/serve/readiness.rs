@@ -75,7 +75,7 @@ pub(super) struct StartupSteps {
 impl StartupSteps {
     pub(super) fn new(authorization: &[AuthorizationMode]) -> Self {
         let by_roles = authorization.contains(&AuthorizationMode::Rbac);
-        let hook = |names: &[&'static str]| StartupStep::vital(names[0], "not finished");
+        let hook = |names: &[&'static str]| StartupStep::hook(names[0]);
         StartupSteps {
             store: StartupStep::vital("etcd", "not reached yet"),
             caches: StartupStep::new("informer-sync", "caches are being filled"),
