@@ -10,6 +10,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use controller_runtime::api::discovery::ResourceType;
+use credentials::digest::sha256_hex;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 /// The finalizer of an object whose deletion waits for its dependents.
@@ -74,7 +75,7 @@ pub(super) struct Graph {
     dependents: HashMap<String, HashSet<String>>,
     /// The owners that the server confirmed as absent, each with the namespace in which it was
     /// looked up.
-    gone: HashSet<(String, String)>,
+    gone: HashSet<String>,
 }
 
 /// The maximum number of absent owners to remember. At the limit the set is cleared, and owners are
@@ -143,17 +144,17 @@ impl Graph {
         uids.filter_map(|uid| self.objects.get(uid).cloned()).collect()
     }
 
-    /// Records that the server confirmed that the namespace has no object with this UID.
-    pub(super) fn note_gone(&mut self, uid: &str, namespace: &str) {
+    /// Records that the server confirmed that the namespace does not have this owner.
+    pub(super) fn note_gone(&mut self, owner: &OwnerReference, namespace: &str) {
         if self.gone.len() >= GONE_MAX {
             self.gone.clear();
         }
-        self.gone.insert((uid.to_owned(), namespace.to_owned()));
+        self.gone.insert(owner_identity(owner, namespace));
     }
 
-    /// Returns whether the server confirmed that the namespace has no object with this UID.
-    pub(super) fn is_gone(&self, uid: &str, namespace: &str) -> bool {
-        self.gone.contains(&(uid.to_owned(), namespace.to_owned()))
+    /// Returns whether the server confirmed that the namespace does not have this owner.
+    pub(super) fn is_gone(&self, owner: &OwnerReference, namespace: &str) -> bool {
+        self.gone.contains(&owner_identity(owner, namespace))
     }
 
     /// Returns whether the owner has been observed in a valid namespace for the dependent and is
@@ -161,7 +162,10 @@ impl Graph {
     fn is_solid(&self, owner: &OwnerReference, namespace: &str) -> bool {
         self.objects.get(&owner.uid).is_some_and(|seen| {
             let within_reach = seen.namespace.is_empty() || seen.namespace == namespace;
-            within_reach && seen.name == owner.name && !seen.deleting
+            let is_named = seen.name == owner.name
+                && seen.resource.api.kind == owner.kind
+                && seen.resource.api.api_version == owner.api_version;
+            within_reach && is_named && !seen.deleting
         })
     }
 
@@ -177,6 +181,13 @@ impl Graph {
             }
         }
     }
+}
+
+/// Hashes everything that a lookup of an owner depends on. The UID is not enough: a reference with
+/// a wrong name finds no owner, although the owner of other references with that UID exists.
+fn owner_identity(owner: &OwnerReference, namespace: &str) -> String {
+    let identity = (namespace, &owner.api_version, &owner.kind, &owner.name, &owner.uid);
+    sha256_hex(format!("{identity:?}").as_bytes())
 }
 
 #[cfg(test)]
@@ -222,7 +233,16 @@ mod tests {
         graph.observe(observed(json!({"uid": "o"})));
         graph.observe(owned("d", "o"));
         assert_eq!(graph.remove("o"), ["d"]);
-        assert!(!graph.is_gone("o", ""), "only the server can confirm that");
+        assert!(!graph.is_gone(&owned("d", "o").owners[0], ""), "only the server can confirm that");
+    }
+
+    #[test]
+    fn a_reference_with_a_wrong_name_does_not_make_the_owner_absent() {
+        let mut graph = Graph::default();
+        let right = owned("d", "o").owners.remove(0);
+        let wrong = OwnerReference { name: "other".into(), ..right.clone() };
+        graph.note_gone(&wrong, "");
+        assert!(graph.is_gone(&wrong, "") && !graph.is_gone(&right, ""));
     }
 
     #[test]

@@ -112,6 +112,13 @@ impl Collector {
 
     fn resource(&self, api_version: &str, kind: &str) -> Option<Arc<ResourceType>> {
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
-        self.resources.read().get(&(group.to_owned(), kind.to_owned())).cloned()
+        let resources = self.resources.read();
+        // Compat: Kubernetes also resolves a kind that is written in lower case.
+        let in_lower_case = || {
+            resources
+                .values()
+                .find(|it| it.api.group == group && it.api.kind.to_lowercase() == kind)
+        };
+        resources.get(&(group.to_owned(), kind.to_owned())).or_else(in_lower_case).cloned()
     }
 }

@@ -83,7 +83,7 @@ impl Collector {
                 self.warn_invalid_namespace(object, reference);
             }
         }
-        if self.graph.lock().is_gone(&reference.uid, namespace) {
+        if self.graph.lock().is_gone(reference, namespace) {
             return Ok((OwnerState::Gone, true));
         }
         let found = resource.objects(&self.client, namespace).get_opt(&reference.name).await?;
@@ -91,7 +91,7 @@ impl Collector {
             .filter(|meta| meta.metadata.uid.as_ref() == Some(&reference.uid))
             .and_then(|meta| ObservedObject::new(&resource, &meta.metadata));
         if owner.is_none() {
-            self.graph.lock().note_gone(&reference.uid, namespace);
+            self.graph.lock().note_gone(reference, namespace);
         }
         Ok((owner.as_ref().map_or(OwnerState::Gone, owner_state), false))
     }
