@@ -45,7 +45,8 @@ pub struct RegistryOptions {
 }
 
 /// A function that validates an object, given its API group and kind. Unlike the rules of a kind,
-/// it also rejects an update that keeps an error of the stored object.
+/// it also rejects an update that keeps an error of the stored object, unless only metadata
+/// changes.
 pub type ClusterPolicy = fn(&str, &str, &At, &mut FieldErrors);
 
 /// A registry cannot be created.

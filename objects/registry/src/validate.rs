@@ -67,6 +67,7 @@ impl Registry {
         }
         if let (UpdatePart::Whole | UpdatePart::KindSpecific(_), Some(policy)) =
             (spec.part, self.policy)
+            && old.is_none_or(|old| changes_content(new, old))
         {
             policy(&resource.stored.0, resource.kind(), &At::root(new), &mut errors);
         }
@@ -97,6 +98,14 @@ impl Registry {
         // Compat: the error names the group of the stored version.
         Status::invalid(&resource.stored.0, resource.kind(), object::text(object, "name"), errors)
     }
+}
+
+/// Returns whether an update changes more than the metadata.
+fn changes_content(new: &Value, old: &Value) -> bool {
+    new.as_object()
+        .into_iter()
+        .flatten()
+        .any(|(key, value)| key != "metadata" && *value != old[key])
 }
 
 /// Returns the errors that the kind's hooks find in a new object, or in an update of `old`.

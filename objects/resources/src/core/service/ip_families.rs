@@ -26,8 +26,10 @@ pub(super) fn assign(
     ranges: ServiceRanges,
 ) -> Result<Vec<IpFamily>, FieldErrors> {
     let (spec, was) = (&service["spec"], old.map_or(&Value::Null, |old| &old["spec"]));
-    let fields = ["type", "clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
-    let is_unchanged = fields.iter().all(|field| spec[field] == was[field]);
+    let fields = ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"];
+    let is_unchanged = spec["type"] == was["type"] && fields.iter().all(|it| spec[it] == was[it]);
+    let requests_no_change = is_manual(spec) == is_manual(was)
+        && fields.iter().all(|it| spec[it].is_null() || spec[it] == was[it]);
     // An unrelated update must not add a family just because the cluster has gained a range.
     if spec["type"] == "ExternalName" || (is_unchanged && spec["ipFamilyPolicy"] == PREFER) {
         return Ok(Vec::new());
@@ -41,7 +43,10 @@ pub(super) fn assign(
         }
         // An earlier release accepted families that the cluster lacks. It must stay possible to
         // update such a Service.
-        Err(_) if is_unchanged && is_manual(spec) == is_manual(was) => Ok(Vec::new()),
+        Err(_) if requests_no_change => {
+            fields.iter().for_each(|field| edit::take_from(&mut service["spec"], was, field));
+            Ok(Vec::new())
+        }
         Err(errors) => Err(errors),
     }
 }

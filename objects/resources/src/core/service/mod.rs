@@ -200,7 +200,9 @@ fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
     let service = At::root(new);
     let (external, balancer) = (service.at("spec.externalIPs"), service.at("spec.loadBalancerIP"));
     let ranges = service.at("spec.loadBalancerSourceRanges");
-    let of_addresses = external.items().chain([balancer]).filter_map(|it| ip::warning(&it));
+    let internal = service.at("spec.clusterIPs");
+    let addresses = internal.items().chain(external.items()).chain([balancer]);
+    let of_addresses = addresses.filter_map(|it| ip::warning(&it));
     messages
         .chain(of_addresses)
         .chain(ranges.items().flat_map(|it| ip::network_warnings(&it)))
