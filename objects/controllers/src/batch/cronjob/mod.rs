@@ -108,6 +108,8 @@ impl CronJobs {
         let before = cron_job.status.clone().unwrap_or_default();
         let mut status = before.clone();
         self.update_active_jobs(&cron_job, &jobs, &mut status);
+        // An old Job that cannot be deleted must not keep new Jobs from starting.
+        self.clean_up(&cron_job, &jobs).await;
         let result = self.sync_jobs(key, &cron_job, &jobs, &mut status).await;
         if status != before {
             self.write_status(key, &cron_job, &status).await?;
@@ -170,7 +172,6 @@ impl CronJobs {
         status: &mut CronJobStatus,
     ) -> ReconcileResult {
         let spec = &cron_job.spec;
-        self.clean_up(cron_job, jobs).await?;
         if is_being_deleted(cron_job.meta()) || spec.suspend.unwrap_or_default() {
             return Ok(None);
         }
@@ -242,6 +243,10 @@ impl CronJobs {
     ) -> Result<(), Error> {
         let policy = cron_job.spec.concurrency_policy.as_deref();
         let running = status.active.clone().unwrap_or_default();
+        let job = job_for(cron_job, time, zone);
+        if running.iter().any(|it| it.name == job.metadata.name) {
+            return Ok(());
+        }
         match policy {
             Some("Forbid") if !running.is_empty() => {
                 let message = "Not starting job because prior execution is running and \
@@ -258,7 +263,7 @@ impl CronJobs {
             }
             _ => {}
         }
-        let Some(job) = self.create(cron_job, &job_for(cron_job, time, zone)).await? else {
+        let Some(job) = self.create(cron_job, &job).await? else {
             return Ok(());
         };
         self.written.wrote(key, &job);
@@ -296,7 +301,7 @@ impl CronJobs {
     }
 
     /// Deletes the oldest finished Jobs that exceed the history limits.
-    async fn clean_up(&self, cron_job: &CronJob, jobs: &[Arc<Job>]) -> Result<(), Error> {
+    async fn clean_up(&self, cron_job: &CronJob, jobs: &[Arc<Job>]) {
         let spec = &cron_job.spec;
         let limits = [
             ("Complete", spec.successful_jobs_history_limit),
@@ -311,10 +316,10 @@ impl CronJobs {
                 })
                 .collect();
             for job in of_kind.iter().take(of_kind.len().saturating_sub(limit)) {
-                self.delete(cron_job, job).await?;
+                // An event reports a failure, and the next reconciliation tries again.
+                let _ = self.delete(cron_job, job).await;
             }
         }
-        Ok(())
     }
 
     async fn delete(&self, cron_job: &CronJob, job: &Job) -> Result<(), Error> {
