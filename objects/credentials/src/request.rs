@@ -105,10 +105,18 @@ fn parse(der: &[u8]) -> Option<CertificateRequest> {
         }
     }
     let subject = Subject::read(subject.raw)?;
+    let mut names = alternative_names(&extensions)?;
+    // Compat: Kubernetes checks and signs the names in this order.
+    names.sort_by_key(|name| match name {
+        AlternativeName::Dns(_) => 0,
+        AlternativeName::Email(_) => 1,
+        AlternativeName::Ip(_) => 2,
+        AlternativeName::Uri(_) => 3,
+    });
     Some(CertificateRequest {
         common_name: subject.common_name().to_owned(),
         organizations: subject.organizations(),
-        names: alternative_names(&extensions)?,
+        names,
         subject,
         key: key.raw.to_vec(),
     })

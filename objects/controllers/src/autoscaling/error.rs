@@ -96,7 +96,7 @@ pub(super) enum SourceError {
     #[error("no metrics returned from {api} metrics API")]
     NoResults { api: &'static str },
     #[error("the custom metrics API server returned {0} results when we asked for exactly one")]
-    TooManyResults(usize),
+    NotOneResult(usize),
     #[error("a value is not a quantity")]
     InvalidValue,
 }

@@ -116,11 +116,13 @@ impl MetricSources {
             (group, _) => format!("{plural}.{group}/{}", name()?),
         };
         let path = format!("{root}/namespaces/{namespace}/{place}/{series}");
-        let items = self
-            .items("custom", &path, &format!("{plural}.{CUSTOM_GROUP} {}", object.name))
-            .await?;
-        if items.len() > 1 {
-            return Err(SourceError::TooManyResults(items.len()).in_api("custom"));
+        let subject = format!("{plural}.{CUSTOM_GROUP} {}", object.name);
+        let items = match self.items("custom", &path, &subject).await {
+            Err(SourceError::NoResults { .. }) => Vec::new(),
+            other => other?,
+        };
+        if items.len() != 1 {
+            return Err(SourceError::NotOneResult(items.len()).in_api("custom"));
         }
         total("custom", &items)
     }

@@ -263,7 +263,7 @@ impl OwnedPods {
         match failures.next() {
             None => Ok(()),
             Some(first) => {
-                let first = message_of(&first);
+                let first = format!("unable to delete pods: {}", message_of(&first));
                 Err(Error::Partly { failed: 1 + failures.count(), tried, first })
             }
         }

@@ -55,6 +55,7 @@ pub(super) async fn delete(client: &Client, namespace: &str) -> RemainingContent
     for resource in &others {
         delete_all(client, namespace, resource, &mut left).await;
     }
+    left.errors.sort();
     left
 }
 
@@ -91,7 +92,7 @@ async fn delete_all(
         }
         // The resource was removed after it was discovered, and its objects were removed with it.
         Err(error) if is_not_found(&error) => {}
-        Err(error) => left.errors.push(format!("{}: {}", resource.dotted(), message_of(&error))),
+        Err(error) => left.errors.push(message_of(&error)),
     }
 }
 
