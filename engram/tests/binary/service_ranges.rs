@@ -1,4 +1,4 @@
-//! Tests IPv6 and dual-stack clusters, and changes of the ranges of a cluster that has Services.
+//! Tests IPv6 and dual-stack clusters, and changes of the flags of a cluster that has objects.
 //! The recorded cases cover the responses to single requests.
 
 use std::net::TcpStream;
@@ -10,13 +10,13 @@ use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, command, engram, free_ports};
 
 /// A store, on which a test starts API servers and controllers.
-struct Cluster {
+struct RestartableControlPlane {
     store: Process,
     kubectl: Kubectl,
     folder: TempDir,
 }
 
-impl Cluster {
+impl RestartableControlPlane {
     async fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let data = folder.path().join("store");
@@ -72,7 +72,7 @@ impl Cluster {
 #[tokio::test]
 #[ignore = "needs kubectl, ipv6"]
 async fn nodes_pods_and_endpoints_of_a_dual_stack_cluster_have_both_families() {
-    let it = Cluster::start().await;
+    let it = RestartableControlPlane::start().await;
     let flags = "--bind-address=::1 --service-cluster-ip-range=fd00:96::/48,10.96.0.0/16 \
                  --disable-admission-plugins=ServiceAccount";
     let _api = it.start_apiserver(flags).await;
@@ -80,8 +80,8 @@ async fn nodes_pods_and_endpoints_of_a_dual_stack_cluster_have_both_families() {
                  --node-cidr-mask-size-ipv4=26 --node-cidr-mask-size-ipv6=72";
     let _controllers = it.start_controllers(flags).await;
     it.until_field("node node-1", ".spec.podCIDRs[*]", "fd00:10::/72 10.10.0.0/26").await;
-    let spec =
-        "spec: {ipFamilyPolicy: RequireDualStack, selector: {app: web}, ports: [{port: 80}]}";
+    let spec = "spec: {ipFamilyPolicy: RequireDualStack, selector: {app: web},
+        publishNotReadyAddresses: true, ports: [{port: 80}]}";
     it.apply("Service", "web", spec).await;
     it.apply("Pod", "web", "spec: {containers: [{name: c, image: i}]}").await;
     it.until_field("pod web", ".status.podIPs[*].ip", "fd00:10::1 10.10.0.1").await;
@@ -107,7 +107,7 @@ async fn nodes_pods_and_endpoints_of_a_dual_stack_cluster_have_both_families() {
 #[tokio::test]
 #[ignore = "needs kubectl, ipv6"]
 async fn a_wildcard_address_listens_on_both_families() {
-    let it = Cluster::start().await;
+    let it = RestartableControlPlane::start().await;
     for flag in ["--bind-address=0.0.0.0", "--bind-address=::"] {
         let mut api = it.start_apiserver(flag).await;
         let mut controllers = it.start_controllers(flag).await;
@@ -125,13 +125,13 @@ async fn a_wildcard_address_listens_on_both_families() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn services_gain_the_family_of_a_second_range_only_on_request() {
-    let it = Cluster::start().await;
+    let it = RestartableControlPlane::start().await;
     // Release 0.2 accepted this policy in a cluster with one range.
     let spec = json!({"clusterIP": "10.0.0.9", "ipFamilies": ["IPv4"], "ports": [{"port": 80}],
         "ipFamilyPolicy": "RequireDualStack"});
     it.store_service("old", spec).await;
     let mut api = it.start_apiserver("").await;
-    it.kubectl.ok("label service old a=b").await;
+    it.kubectl.ok(r#"patch service old -p {"spec":{"type":"NodePort","ipFamilies":null}}"#).await;
     it.apply("Service", "web", "spec: {ipFamilyPolicy: PreferDualStack, ports: [{port: 80}]}")
         .await;
     api.kill().await;
@@ -146,14 +146,14 @@ async fn services_gain_the_family_of_a_second_range_only_on_request() {
     let late = "{apiVersion: v1, kind: Service, metadata: {name: late},
         spec: {clusterIP: 10.0.0.8, ipFamilyPolicy: RequireDualStack, ports: [{port: 80}]}}";
     assert!(it.kubectl.apply(late).await.1.contains("range is full"));
-    it.kubectl.ok("delete service web").await;
+    it.kubectl.ok(r#"patch service web -p {"spec":{"ipFamilyPolicy":"SingleStack"}}"#).await;
     assert_eq!(it.kubectl.apply(late).await.0, 0, "both addresses have been released");
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn stored_services_get_their_families_and_missing_allocations() {
-    let it = Cluster::start().await;
+    let it = RestartableControlPlane::start().await;
     it.store_service("manual", json!({"clusterIP": "None"})).await;
     it.store_service("headless", json!({"clusterIP": "None", "selector": {"a": "b"}})).await;
     let ports = json!([{"port": 80, "nodePort": 30_001}]);
@@ -169,7 +169,7 @@ async fn stored_services_get_their_families_and_missing_allocations() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn node_ports_stay_allocated_when_their_range_changes() {
-    let it = Cluster::start().await;
+    let it = RestartableControlPlane::start().await;
     let create = |name, port| format!("create service nodeport {name} --tcp=80 --node-port={port}");
     let mut api = it.start_apiserver("").await;
     it.kubectl.ok(&create("high", 30_001)).await;
@@ -182,4 +182,17 @@ async fn node_ports_stay_allocated_when_their_range_changes() {
     // A server of release 0.2 reads the bitmap from port 30000 on.
     let stored = it.store.get("/registry/ranges/servicenodeports").await.expect("it is stored");
     assert!(stored.contains(r#""data":"Ag==""#), "{stored}");
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn only_the_metadata_of_a_privileged_pod_may_change_once_privileges_are_forbidden() {
+    let it = RestartableControlPlane::start().await;
+    let mut api = it.start_apiserver("--disable-admission-plugins=ServiceAccount").await;
+    it.kubectl.ok("run root --image=i --privileged").await;
+    api.kill().await;
+    let _api = it.start_apiserver("--allow-privileged=false").await;
+    it.kubectl.ok("label pod root a=b").await;
+    let (_, text) = it.kubectl.run("set image pod/root root=other").await;
+    assert!(text.contains("disallowed by cluster policy"), "{text}");
 }

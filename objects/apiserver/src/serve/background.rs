@@ -70,11 +70,14 @@ pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
             }
         };
         let fairness = flow_control::run_controller(&registry, state.seats.fairness());
-        let leaks = service_leaks::free_leaked_addresses(Arc::clone(&registry));
-        tokio::join!(fairness, leaks, lease);
+        tokio::join!(fairness, lease);
     };
+    // Order: this does not wait for startup, which a leaked address of the `kubernetes` Service
+    // would block.
+    let leaks = service_leaks::free_leaked_addresses(Arc::clone(&registry));
     tokio::join!(
         definitions,
+        leaks,
         roles,
         extensions,
         registration,
