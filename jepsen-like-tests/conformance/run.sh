@@ -4,14 +4,14 @@
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 home=${ENGRAM_CACHE:-$HOME/.cache/engram}/conformance
-focus=. skip='^$' mode=anew workers=10 nodes=1 limit=7m results=$home/results sides='ours real'
+set=conformance focus=. skip='^$' mode=anew workers=10 nodes=1 limit=7m results=$home/results sides='ours real'
 
 refuse() { echo "conformance: $1" >&2 && exit 2; }
 
 while [ $# -gt 0 ]; do
   case $1 in
     --resume | --retry | --report) mode=${1#--} ;;
-    --focus | --skip | --workers | --nodes | --limit | --results | --sides)
+    --set | --focus | --skip | --workers | --nodes | --limit | --results | --sides)
       [ $# -ge 2 ] || refuse "$1 needs a value"
       printf -v "${1#--}" %s "$2" && shift
       ;;
@@ -22,6 +22,17 @@ done
 [[ $workers,$nodes =~ ^[1-9][0-9]*,[1-9]$ ]] || refuse "--workers takes a number from 1, --nodes one from 1 to 9"
 [[ $limit =~ ^[1-9][0-9]*[smh]$ ]] || refuse "--limit takes a duration such as 90s or 7m"
 [[ $sides =~ ^(ours|real|ours\ real)$ ]] || refuse "--sides takes ours or real"
+[[ $set =~ ^(conformance|extended)$ ]] || refuse "--set takes conformance or extended"
+
+list_conformance() { cat "$home/names"; }
+
+# Lists the tests of the control plane beyond conformance, without those that need a cloud provider.
+list_extended() {
+  local groups='/^sig-(api-machinery|apps|auth|scheduling|instrumentation)$/'
+  # StorageVersionAPI is off by default too, but its test lacks that label.
+  local left_out='/^(Conformance|Slow|Serial|Disruptive|Feature:(OffByDefault|StorageVersionAPI))$/'
+  "$home/bin/e2e.test" -names -labels "$groups && !$left_out" | grep -vF '[Provider:' | sort
+}
 
 # For each chosen test, its last results: our state, the real one's state, our log, the name. A missing result is `none`.
 outcomes() {
@@ -73,7 +84,7 @@ if [ "$mode" != report ]; then
 fi
 work=$(mktemp -d) results=$(realpath -m "$results")
 trap 'rm -rf "$work"' EXIT
-grep -E -e "$focus" "$home/names" | grep -Ev -e "$skip" >"$work/chosen" || refuse "no test is chosen from $home/names"
+"list_$set" | grep -E -e "$focus" | grep -Ev -e "$skip" >"$work/chosen" || refuse "no test is chosen from the set $set"
 mkdir -p "$results"/{ours,real} && touch "$results"/{ours,real}/results.tsv
 for side in $sides; do
   [ "$mode" != anew ] || sed 's/^/none\t0\t-\t/' "$work/chosen" >>"$results/$side/results.tsv"

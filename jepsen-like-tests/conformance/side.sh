@@ -21,6 +21,8 @@ done
 trap 'mkdir -p "$results/cluster" && find . -maxdepth 4 -name "*.log" -exec cp --parents -t "$results/cluster" {} +' EXIT
 
 printf '%sRegistry: localhost:5000\n' promoterE2e gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml
+# With a cache of discovery that another test has filled, kubectl would not find the short name of a new custom resource.
+export KUBECACHEDIR=/dev/null
 # Ginkgo runs the [Serial] tests last and alone. With one seed, the order is the same in each run.
 KUBE_TEST_REPO_LIST=$PWD/registries.yaml "$home/bin/ginkgo" --procs="$workers" --seed=1 --timeout=24h --no-color --silence-skips \
   "$home/bin/e2e.test" -- -provider=skeleton -kubeconfig="$KUBECONFIG" -tests="$names" -results="$results" -limit="$limit" \

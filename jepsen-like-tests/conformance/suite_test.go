@@ -42,7 +42,8 @@ import (
 const suiteName = "conformance"
 
 var (
-	namesOnly = flag.Bool("names", false, "print the names of all conformance tests, and run none")
+	namesOnly = flag.Bool("names", false, "print the names of the tests that match -labels, and run none")
+	labels    = flag.String("labels", "Conformance", "a query in the syntax of Ginkgo's label filter")
 	testsFile = flag.String("tests", "", "a file with the names of the tests to run, one on each line")
 	resultsAt = flag.String("results", "", "the folder for results.tsv and the logs of failed tests")
 	stepLimit = flag.Duration("limit", 7*time.Minute, "how long a test may take; a [Slow] one has three times as long")
@@ -63,8 +64,9 @@ func TestMain(m *testing.M) {
 }
 
 func printNames() {
+	matches := types.MustParseLabelFilter(*labels)
 	for _, spec := range ginkgo.PreviewSpecs(suiteName).SpecReports {
-		if slices.Contains(spec.Labels(), "Conformance") {
+		if matches(spec.Labels()) {
 			fmt.Println(nameOf(spec))
 		}
 	}
@@ -77,7 +79,6 @@ func TestConformance(t *testing.T) {
 	}
 	suite, reporter := ginkgo.GinkgoConfiguration()
 	suite.RandomizeAllSpecs = true
-	suite.LabelFilter = "Conformance"
 	suite.FocusStrings = []string{exactly(string(names))}
 	gomega.RegisterFailHandler(framework.Fail)
 	// Order: after the framework has previewed the suite, which drops such hooks.
