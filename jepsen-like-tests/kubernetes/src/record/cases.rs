@@ -18,7 +18,7 @@ use super::RecordingMode;
 use super::base::{Base, send_json};
 use super::changes::value_at;
 use super::responses::{ComparedPart, body, compare, format_response};
-use super::user::{JSON, User};
+use super::user::{ImpersonatedUser, JSON};
 use crate::client::{ApiHttpResponse, Client};
 use crate::pause::pause;
 use crate::sides::Side;
@@ -112,7 +112,7 @@ struct CaseSender<'a> {
     client: &'a Client,
     working_directory: &'a Path,
     webhook: WebhookServer,
-    user: User,
+    user: ImpersonatedUser,
     namespace: String,
     base: Option<Base>,
     collection_paths: HashMap<String, String>,
@@ -131,7 +131,7 @@ impl<'a> CaseSender<'a> {
             client: &side.client,
             working_directory: &side.folder,
             webhook,
-            user: User::default(),
+            user: ImpersonatedUser::default(),
             namespace: "default".to_owned(),
             base: None,
             collection_paths: HashMap::new(),
@@ -182,7 +182,7 @@ impl<'a> CaseSender<'a> {
                     base.add(client, &changes.replace('#', &index.to_string())).await?;
                 }
             }
-            "as" => self.user = User::parse(rest)?,
+            "as" => self.user = ImpersonatedUser::parse(rest)?,
             "namespace" => {
                 let object = json!({"metadata": {"name": rest}});
                 let status =

@@ -12,14 +12,14 @@ pub(super) const JSON: &str = "application/json";
 
 /// The user that requests impersonate. The default is the administrator, without impersonation.
 #[derive(Debug, Default)]
-pub(super) struct User {
+pub(super) struct ImpersonatedUser {
     name: String,
     uid: String,
     groups: Vec<String>,
     extra: BTreeMap<String, Vec<String>>,
 }
 
-impl User {
+impl ImpersonatedUser {
     /// Parses the rest of an `as` line.
     pub(super) fn parse(line: &str) -> Result<Self> {
         let mut words = line.split_whitespace();
