@@ -44,7 +44,7 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> 
         given.warnings.push(format!("--disable-admission-plugins={name} has no effect: {reason}"));
     }
     if let Some(path) = given.last("admission-control-config-file").filter(|it| !it.is_empty()) {
-        let read = AdmissionConfiguration::read(Path::new(path), &admission.enabled);
+        let read = AdmissionConfiguration::read(Path::new(path), &|name| admission.runs(name));
         admission.configuration =
             read.map_err(|reason| anyhow!("failed to apply admission: {reason}"))?;
     }

@@ -4,10 +4,12 @@
 //! with kube-apiserver's messages.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use api_base::status::{UnregisteredKind, quoted};
 use schema::Value;
 use schema::decode::{self, DecodeError, Limits};
+use serde::Deserialize as _;
 
 use super::event_rate_limit::{self, EventLimit, EventRateLimit};
 use super::pod_node_selector::PodNodeSelector;
@@ -15,13 +17,28 @@ use super::pod_security::configuration::{
     self as pod_security, InvalidPodSecurity, PodSecurityConfiguration,
 };
 use super::pod_toleration_restriction::{self, PodTolerationRestriction};
+use super::policies::StaticPolicy;
+use super::resource_quota::LimitedResources;
+use super::static_manifests::{ManifestFolderError, StaticManifests, StaticSource};
+use super::webhooks::Webhook;
 
 const KIND: &str = "AdmissionConfiguration";
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
 const MEMBERS: [(&str, &[&str]); 1] = [("", &["apiVersion", "kind", "plugins"])];
-/// The plugins that are off by default and have a configuration.
-const OPTIONAL_PLUGINS: [&str; 3] =
-    ["EventRateLimit", "PodNodeSelector", "PodTolerationRestriction"];
+/// The plugins that have a configuration.
+const CONFIGURABLE_PLUGINS: [&str; 9] = [
+    "EventRateLimit",
+    "PodNodeSelector",
+    "PodTolerationRestriction",
+    super::pod_security::NAME,
+    "ResourceQuota",
+    "MutatingAdmissionPolicy",
+    "MutatingAdmissionWebhook",
+    "ValidatingAdmissionPolicy",
+    "ValidatingAdmissionWebhook",
+];
+const OLD_QUOTA_VERSIONS: [&str; 2] =
+    ["resourcequota.admission.k8s.io/v1beta1", "resourcequota.admission.k8s.io/v1alpha1"];
 const PLUGIN_FIELDS: [&str; 3] = ["name", "path", "configuration"];
 
 /// The parsed admission configuration file.
@@ -31,7 +48,12 @@ pub struct AdmissionConfiguration {
     pub(super) event_limits: Vec<EventLimit>,
     pub(super) node_selector: PodNodeSelector,
     pub(super) tolerations: PodTolerationRestriction,
-    /// The names of the plugins that the file configures but whose configuration Engram ignores.
+    pub(super) limited_resources: LimitedResources,
+    pub(super) mutating_policies: StaticSource<StaticPolicy>,
+    pub(super) validating_policies: StaticSource<StaticPolicy>,
+    pub(super) mutating_webhooks: StaticSource<Arc<Webhook>>,
+    pub(super) validating_webhooks: StaticSource<Arc<Webhook>>,
+    /// The plugins, or single settings of plugins, that the file configures but Engram ignores.
     pub ignored_plugins: Vec<String>,
 }
 
@@ -70,12 +92,14 @@ pub enum InvalidDocument {
     NotText(String),
     #[error(transparent)]
     Field(#[from] serde_json::Error),
+    #[error(transparent)]
+    Manifests(#[from] Box<ManifestFolderError>),
 }
 
 impl AdmissionConfiguration {
-    /// Reads the file, and those that it names. Compat: the configuration of an optional plugin is
-    /// read only if the plugin is among the `enabled` ones.
-    pub fn read(path: &Path, enabled: &[String]) -> Result<Self, AdmissionFileError> {
+    /// Reads the file, and those that it names. Compat: the configuration of a plugin is read only
+    /// if the plugin runs.
+    pub fn read(path: &Path, runs: &dyn Fn(&str) -> bool) -> Result<Self, AdmissionFileError> {
         let in_file = AdmissionFileError::File;
         let text = std::fs::read_to_string(path)
             .map_err(|error| in_file(InvalidDocument::Open { path: path.to_owned(), error }))?;
@@ -99,7 +123,7 @@ impl AdmissionConfiguration {
             // Compat: if a plugin has several entries, only the first is used.
             if !seen.contains(&name) {
                 seen.push(name);
-                read.read_plugin(name, plugin, path, enabled)?;
+                read.read_plugin(name, plugin, path, runs)?;
             }
         }
         Ok(read)
@@ -110,15 +134,14 @@ impl AdmissionConfiguration {
         name: &str,
         plugin: &Value,
         file: &Path,
-        enabled: &[String],
+        runs: &dyn Fn(&str) -> bool,
     ) -> Result<(), AdmissionFileError> {
         let (inline, path) =
             (&plugin["configuration"], plugin["path"].as_str().unwrap_or_default());
         if inline.is_null() && path.is_empty() {
             return Ok(());
         }
-        let is_optional = OPTIONAL_PLUGINS.contains(&name) && enabled.iter().any(|it| it == name);
-        if name != super::pod_security::NAME && !is_optional {
+        if !CONFIGURABLE_PLUGINS.contains(&name) || !runs(name) {
             self.ignored_plugins.push(name.to_owned());
             return Ok(());
         }
@@ -131,8 +154,8 @@ impl AdmissionConfiguration {
         } else {
             (inline.clone(), inline.to_string())
         };
-        if is_optional {
-            return self.read_optional_plugin(name, &value, &text).map_err(failed);
+        if name != super::pod_security::NAME {
+            return self.read_settings(name, &value, &text).map_err(failed);
         }
         let versions = ["v1", "v1beta1", "v1alpha1"];
         let versions = versions.map(|version| format!("{}/{version}", pod_security::GROUP));
@@ -144,7 +167,7 @@ impl AdmissionConfiguration {
         Ok(())
     }
 
-    fn read_optional_plugin(
+    fn read_settings(
         &mut self,
         name: &str,
         value: &Value,
@@ -164,7 +187,60 @@ impl AdmissionConfiguration {
                 )?;
                 self.tolerations = PodTolerationRestriction::read(value)?;
             }
-            _ => self.node_selector = PodNodeSelector::read(value)?,
+            "PodNodeSelector" => self.node_selector = PodNodeSelector::read(value)?,
+            "ResourceQuota" => {
+                check_type(value, text, &OLD_QUOTA_VERSIONS, "Configuration").or_else(|_| {
+                    check_type(value, text, &VERSIONS[..1], "ResourceQuotaConfiguration")
+                })?;
+                reject_unknown_fields(value, &[("", &["apiVersion", "kind", "limitedResources"])])?;
+                self.limited_resources = LimitedResources::read(value)?;
+            }
+            _ => self.read_static_manifests(name, value, text)?,
+        }
+        Ok(())
+    }
+
+    /// Reads the settings of a plugin that runs webhooks or policies.
+    fn read_static_manifests(
+        &mut self,
+        name: &str,
+        value: &Value,
+        text: &str,
+    ) -> Result<(), InvalidDocument> {
+        reject_unknown_fields(
+            value,
+            &[("", &["apiVersion", "kind", "kubeConfigFile", "staticManifestsDir"])],
+        )?;
+        let read = |field| {
+            Option::<String>::deserialize(value.get(field).unwrap_or_default())
+                .map(Option::unwrap_or_default)
+        };
+        if !read("kubeConfigFile")?.is_empty() {
+            self.ignored_plugins.push(format!("{name} (kubeConfigFile)"));
+        }
+        let folder = read("staticManifestsDir")?;
+        if folder.is_empty() {
+            return Ok(());
+        }
+        let subject = if name.ends_with("Webhook") { "WebhookAdmission" } else { name };
+        check_type(value, text, &VERSIONS[..1], &format!("{subject}Configuration"))?;
+        let policies = |kind| {
+            StaticManifests::follow(&folder, kind, StaticPolicy::from_manifests).map_err(Box::new)
+        };
+        let webhooks = |kind| {
+            StaticManifests::follow(&folder, kind, Webhook::from_manifests).map_err(Box::new)
+        };
+        match name {
+            "MutatingAdmissionPolicy" => {
+                self.mutating_policies = policies("MutatingAdmissionPolicy")?
+            }
+            "ValidatingAdmissionPolicy" => {
+                self.validating_policies = policies("ValidatingAdmissionPolicy")?
+            }
+            "MutatingAdmissionWebhook" => {
+                self.mutating_webhooks = webhooks("MutatingWebhookConfiguration")?
+            }
+            _ => self.validating_webhooks = webhooks("ValidatingWebhookConfiguration")?,
         }
         Ok(())
     }
@@ -227,7 +303,7 @@ mod tests {
         std::fs::write(folder.path().join("own"), own).expect("written");
         let path = folder.path().join("file");
         std::fs::write(&path, text).expect("written");
-        AdmissionConfiguration::read(&path, &["EventRateLimit".to_owned()])
+        AdmissionConfiguration::read(&path, &|name| name != "PodNodeSelector")
     }
 
     #[test]
@@ -253,6 +329,50 @@ mod tests {
                 error.starts_with("couldn't init admission plugin \"EventRateLimit\""),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn misspelled_limited_resources_are_rejected() {
+        let head = format!("apiVersion: {}, kind: ResourceQuotaConfiguration", VERSIONS[0]);
+        for (settings, is_valid) in [
+            ("limitedResources: [{resource: pods, matchContains: [cpu]}]", true),
+            ("limitedResources: [{resource: pods, matchContain: [cpu]}]", false),
+            ("limitedResources: [{resource: ''}]", false),
+            ("limitedResource: []", false),
+        ] {
+            let plugin = format!("{{name: ResourceQuota, configuration: {{{head}, {settings}}}}}");
+            assert_eq!(read(&format!("{HEAD}plugins: [{plugin}]")).is_ok(), is_valid, "{settings}");
+        }
+    }
+
+    #[test]
+    fn invalid_static_manifests_are_rejected() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let own = serde_json::json!({
+                    "apiVersion": VERSIONS[0], "kind": "MutatingAdmissionPolicyConfiguration",
+                    "staticManifestsDir": folder.path(),
+        });
+        let text =
+            format!("{HEAD}plugins: [{{name: MutatingAdmissionPolicy, configuration: {own}}}]");
+        let binding = "---\napiVersion: admissionregistration.k8s.io/v1\n\
+                       kind: MutatingAdmissionPolicyBinding\n\
+                       metadata: {name: b.static.k8s.io}\nspec: {policyName: p}\n";
+        let with_parameters = ": p, paramRef: {name: a, parameterNotFoundAction: Deny}";
+        for (manifest, message) in [
+            (binding.to_owned(), "does not exist in the manifest directory"),
+            (binding.repeat(2), "duplicate name"),
+            ("{\"kind\":\"List\"}\n{}".to_owned(), "after top-level value"),
+            (format!("{binding}spec: {{}}"), "strict decoding error"),
+            (binding.replace("policyName", "policy"), "unknown field"),
+            (binding.replace(": p", ": P"), "spec.policyName: Invalid value"),
+            (binding.replace(": p", with_parameters), "spec.paramRef is not supported"),
+            (binding.replace(".static", ""), "must have a name ending with"),
+            (binding.replace("Mutating", "Validating"), "unsupported resource type"),
+        ] {
+            std::fs::write(folder.path().join("a.yaml"), manifest).expect("written");
+            let error = read(&text).expect_err(message).to_string();
+            assert!(error.contains(message), "{error}");
         }
     }
 

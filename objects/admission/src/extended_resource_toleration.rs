@@ -37,16 +37,23 @@ fn add_tolerations(spec: &mut Value) {
     let containers = lists.into_iter().flatten().flatten();
     let requests = containers.filter_map(|it| it["resources"]["requests"].as_object());
     let names = requests.flat_map(|requests| requests.keys().map(String::as_str));
-    let mut missing: BTreeSet<&str> = names.filter(|name| is_extended(name)).collect();
+    let names: BTreeSet<&str> = names.filter(|name| is_extended(name)).collect();
+    if names.is_empty() {
+        return;
+    }
+    let tolerate = |key: &str| json!({"key": key, "operator": "Exists", "effect": "NoSchedule"});
+    let mut missing = names.clone();
     let mut tolerations = spec["tolerations"].as_array().cloned().unwrap_or_default();
-    for it in &tolerations {
-        if it["operator"] == "Exists" && it["effect"] == "NoSchedule" {
-            missing.remove(edit::text(it, "key"));
+    for it in &mut tolerations {
+        if it["operator"] == "Exists"
+            && it["effect"] == "NoSchedule"
+            && it["value"].is_null()
+            && let Some(&name) = names.get(edit::text(it, "key"))
+        {
+            missing.remove(name);
+            *it = tolerate(name);
         }
     }
-    if !missing.is_empty() {
-        let tolerate = |key| json!({"key": key, "operator": "Exists", "effect": "NoSchedule"});
-        tolerations.extend(missing.into_iter().map(tolerate));
-        set(spec, "tolerations", tolerations);
-    }
+    tolerations.extend(missing.into_iter().map(tolerate));
+    set(spec, "tolerations", tolerations);
 }

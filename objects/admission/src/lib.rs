@@ -41,6 +41,7 @@ mod request;
 mod resource_quota;
 mod runtime_class;
 mod service_account;
+mod static_manifests;
 pub mod storage_object_in_use_protection;
 pub mod taint_nodes_by_condition;
 mod tolerations;

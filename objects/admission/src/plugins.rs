@@ -73,11 +73,27 @@ const PLUGINS: &[(&str, Enablement, NewPlugin)] = &[
     ("PodTopologyLabels", On, |_| Box::new(PodTopologyLabels)),
     ("NodeDeclaredFeatureValidator", On, |_| Box::new(NodeDeclaredFeatureValidator)),
     ("PodResizeValidator", On, |_| Box::new(PodResizeValidator)),
-    ("MutatingAdmissionPolicy", On, |_| Box::new(MutatingAdmissionPolicy::new())),
-    ("MutatingAdmissionWebhook", On, |it| Box::new(MutatingAdmissionWebhook::new(&it.caller))),
-    ("ValidatingAdmissionPolicy", On, |_| Box::new(ValidatingAdmissionPolicy::new())),
-    ("ValidatingAdmissionWebhook", On, |it| Box::new(ValidatingAdmissionWebhook::new(&it.caller))),
-    ("ResourceQuota", On, |it| Box::new(ResourceQuota::new(it.quotas.clone()))),
+    ("MutatingAdmissionPolicy", On, |it| {
+        Box::new(MutatingAdmissionPolicy::new(it.configuration.mutating_policies.clone()))
+    }),
+    ("MutatingAdmissionWebhook", On, |it| {
+        Box::new(MutatingAdmissionWebhook::new(
+            &it.caller,
+            it.configuration.mutating_webhooks.clone(),
+        ))
+    }),
+    ("ValidatingAdmissionPolicy", On, |it| {
+        Box::new(ValidatingAdmissionPolicy::new(it.configuration.validating_policies.clone()))
+    }),
+    ("ValidatingAdmissionWebhook", On, |it| {
+        Box::new(ValidatingAdmissionWebhook::new(
+            &it.caller,
+            it.configuration.validating_webhooks.clone(),
+        ))
+    }),
+    ("ResourceQuota", On, |it| {
+        Box::new(ResourceQuota::new(it.quotas.clone(), it.configuration.limited_resources.clone()))
+    }),
 ];
 
 type NewPlugin = fn(&PluginDependencies<'_>) -> Box<dyn Plugin>;

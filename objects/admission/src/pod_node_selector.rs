@@ -111,7 +111,7 @@ fn parse_labels(selector: &str) -> Result<BTreeMap<String, String>, Status> {
         let (key, value) = (key.trim(), value.trim());
         for (path, text, faults) in [
             (FieldPath::none(), key, formats::qualified_name(key)),
-            (FieldPath::none().key(key), value, formats::label_value(value)),
+            (FieldPath::new("").key(key), value, formats::label_value(value)),
         ] {
             if !faults.is_empty() {
                 let mut errors = FieldErrors::new();

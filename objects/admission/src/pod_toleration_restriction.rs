@@ -6,6 +6,7 @@ use api_base::validation::edit::{self, set};
 use async_trait::async_trait;
 use registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
 use schema::Value;
+use schema::decode::{self, Limits};
 use serde::Deserialize as _;
 use serde_json::{Map, json};
 use values::quantity::Amount;
@@ -99,7 +100,10 @@ fn is_best_effort(pod: &Value) -> bool {
     }
     let spec = &pod["spec"];
     let lists = ["containers", "initContainers"].map(|list| spec[list].as_array());
-    let resources = lists.into_iter().flatten().flatten().chain([spec]).map(|it| &it["resources"]);
+    // Pod-level resources take the place of the containers' resources.
+    let has_own = ["requests", "limits"].iter().any(|side| spec["resources"][*side].is_object());
+    let containers = lists.into_iter().flatten().flatten().filter(|_| !has_own);
+    let resources = containers.chain([spec]).map(|it| &it["resources"]);
     let amounts = resources.flat_map(|it| [&it["requests"], &it["limits"]]);
     let amounts = amounts.flat_map(|it| ["cpu", "memory"].map(|name| it.get(name)));
     amounts.flatten().filter_map(Amount::from_json).all(|amount| amount <= Amount::default())
@@ -113,10 +117,13 @@ async fn read_annotation(
 ) -> Result<Option<Vec<Value>>, Status> {
     let parse = |text: String| match text.as_str() {
         "" => Ok(Vec::new()),
-        text => read_tolerations(&serde_json::from_str(text)?),
+        text => {
+            let list = decode::json(text.as_bytes(), Limits::default()).map_err(Status::unknown)?;
+            read_tolerations(&list.value).map_err(Status::unknown)
+        }
     };
     let text = read_namespace_annotation(cluster, request, annotation).await?;
-    text.map(parse).transpose().map_err(Status::unknown)
+    text.map(parse).transpose()
 }
 
 /// Reads a list of tolerations into the form that they have in a pod. Compat: as in Go, the case of

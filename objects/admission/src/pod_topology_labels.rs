@@ -21,7 +21,7 @@ impl Plugin for PodTopologyLabels {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating
             && request.operation == AdmissionOperation::Create
-            && matches!(request.resource(), ("", "pods", "" | "binding") | ("", "bindings", ""))
+            && matches!(request.resource(), ("", "pods", "" | "binding"))
     }
 
     /// Labels a new pod or a Binding. Adds nothing if the node is not known yet.

@@ -135,7 +135,7 @@ async fn reject_second_default(
     }
     let Some(there) = global_default(cluster).await? else { return Ok(()) };
     let name = there["metadata"]["name"].as_str().unwrap_or_default();
-    if class["metadata"]["name"] == name {
+    if class["metadata"]["name"] == name && request.old.is_some() {
         return Ok(());
     }
     let reason =

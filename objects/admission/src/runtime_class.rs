@@ -119,10 +119,10 @@ fn add_scheduling(spec: &mut Value, class: &Value) -> Result<(), ClassConflict> 
         }
         spec["nodeSelector"][label] = value.clone();
     }
-    let more = scheduling["tolerations"].as_array().filter(|more| !more.is_empty());
-    if let Some(more) = more {
-        let own = spec["tolerations"].as_array().cloned().unwrap_or_default();
-        set(spec, "tolerations", merge_tolerations([&own[..], more].concat()));
+    let lists = [&spec["tolerations"], &scheduling["tolerations"]].map(Value::as_array);
+    let all: Vec<Value> = lists.into_iter().flatten().flatten().cloned().collect();
+    if !scheduling.is_null() && !all.is_empty() {
+        set(spec, "tolerations", merge_tolerations(all));
     }
     Ok(())
 }

@@ -100,6 +100,8 @@ struct FileCopy {
 #[derive(Default)]
 pub struct FileReader {
     copies: Vec<FileCopy>,
+    /// The folders that were listed, with their files, or `None` if the listing failed.
+    listings: Vec<(PathBuf, Option<Vec<PathBuf>>)>,
     expiries: Vec<Expiry>,
     /// The contents from which the new value is built.
     used: BTreeMap<PathBuf, Vec<u8>>,
@@ -130,6 +132,17 @@ impl FileReader {
     pub fn read_configuration(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
         self.is_configuration = true;
         self.read(path)
+    }
+
+    /// Returns the sorted paths of the files in a folder of configuration files. Adding or removing
+    /// a file counts as a change.
+    ///
+    /// *Errors*: the folder cannot be read.
+    pub fn list_configurations(&mut self, folder: &Path) -> Result<Vec<PathBuf>, FileError> {
+        self.is_configuration = true;
+        let files = list_files(folder);
+        self.listings.push((folder.to_owned(), files.as_ref().ok().cloned()));
+        files.map_err(|error| FileError::Read(folder.to_owned(), error))
     }
 
     fn read_once(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
@@ -268,7 +281,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
             load: Box::new(move |reader| Ok(load(reader)?)),
             value: RwLock::new((value, std::mem::take(&mut reader.expiries))),
         });
-        if reader.copies.iter().any(|copy| !copy.is_pinned) {
+        if reader.copies.iter().any(|copy| !copy.is_pinned) || !reader.listings.is_empty() {
             let (weak, thread) = (Arc::downgrade(&reloading), std::thread::Builder::new());
             let follow = move || Self::follow(&weak, reader);
             if let Err(error) = thread.name("certificates".to_owned()).spawn(follow) {
@@ -309,8 +322,9 @@ impl<T> Reloading<T> {
     fn reload_if_changed(&self, last: &mut FileReader) {
         let has_changed =
             |it: &&FileCopy| !it.is_pinned && std::fs::read(&it.path).ok() != it.content;
-        let Some(changed) = last.copies.iter().find(has_changed) else { return };
-        let path = changed.path.clone();
+        let file = last.copies.iter().find(has_changed).map(|copy| &copy.path);
+        let folder = last.listings.iter().find(|(folder, files)| list_files(folder).ok() != *files);
+        let Some(path) = file.or(folder.map(|(path, _)| path)).cloned() else { return };
         let copies = last.copies.iter().filter(|copy| copy.is_pinned).cloned().collect();
         let mut reader = FileReader { copies, previous: last.used.clone(), ..Default::default() };
         match (self.load)(&mut reader) {
@@ -330,7 +344,16 @@ impl<T> Reloading<T> {
             Err(error) => log_failure(&path, &error),
         }
         last.copies = reader.copies;
+        last.listings = reader.listings;
     }
+}
+
+fn list_files(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let paths = std::fs::read_dir(folder)?.map(|entry| entry.map(|entry| entry.path()));
+    let mut paths = paths.collect::<Result<Vec<_>, _>>()?;
+    paths.retain(|path| !path.is_dir());
+    paths.sort();
+    Ok(paths)
 }
 
 fn log_failure(path: &Path, error: &dyn fmt::Display) {

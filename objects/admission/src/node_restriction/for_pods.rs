@@ -2,7 +2,7 @@
 //! be for audiences and signers that the pod refers to.
 
 use api_base::access::action::{ActedOn, Action};
-use api_base::status::{Status, quoted};
+use api_base::status::{Status, aggregated, quoted};
 use registry::object;
 use schema::Value;
 
@@ -87,11 +87,7 @@ impl RequestingNode<'_> {
             }
         }
         let (user, account) = (&self.request.context.user.name, &self.request.target.name);
-        if !missing.is_empty() {
-            let missing = match &missing[..] {
-                [one] => one.clone(),
-                more => format!("[{}]", more.join(", ")),
-            };
+        if let Some(missing) = aggregated(missing) {
             return Err(format!("error validating audience {}: {missing}", quoted(audience)).into());
         }
         if self.is_authorized("request-serviceaccounts-token-audience", audience, account) {

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use api_base::access::user::node_of;
 use api_base::status::{Status, quoted};
+use api_base::tables::read::{items, text};
 use async_trait::async_trait;
 use registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin};
 use registry::object;
@@ -19,6 +20,8 @@ use resources::core::pod::MIRROR_ANNOTATION as MIRROR;
 use resources::core::references;
 use schema::Value;
 use serde_json::Map;
+
+use crate::request::AdmissionRequest;
 
 /// The labels in Kubernetes' domains that a node may set on itself, in addition to those under
 /// `OWN_DOMAINS`.
@@ -77,7 +80,9 @@ impl Plugin for NodeRestriction {
         };
         checked.map_err(|rejection| match rejection {
             NodeRejection::Other(status) => status,
-            NodeRejection::Forbidden(reason) => request.forbidden(object, reason),
+            NodeRejection::Forbidden(reason) => {
+                AdmissionRequest::new(cluster, request, object, Phase::Mutating).forbidden(&reason)
+            }
         })
     }
 }
@@ -131,6 +136,9 @@ impl RequestingNode<'_> {
 
     /// Returns the name of the request's object, from the path or else from the body.
     fn requested_name(&self) -> &str {
+        if self.request.context.omits_name {
+            return "";
+        }
         let of_object = self.new.map_or("", |new| object::text(new, "name"));
         Some(self.request.target.name.as_str()).filter(|name| !name.is_empty()).unwrap_or(of_object)
     }
@@ -161,8 +169,10 @@ impl RequestingNode<'_> {
         name: &str,
     ) -> Result<Value, NodeRejection> {
         let there = self.cluster.peek((group, "v1", plural), namespace.unwrap_or_default(), name);
+        // Compat: kube-apiserver's listers name the resource in the singular.
+        let singular = plural.strip_suffix('s').unwrap_or(plural);
         let there =
-            there.ok_or_else(|| NodeRejection::Other(Status::not_found(group, plural, name)))?;
+            there.ok_or_else(|| NodeRejection::Other(Status::not_found(group, singular, name)))?;
         serde_json::from_slice(&there.json())
             .map_err(|it| NodeRejection::Other(Status::internal(it)))
     }
@@ -207,10 +217,19 @@ impl RequestingNode<'_> {
             return self.reject("can only create pods with spec.nodeName set to itself");
         }
         self.owner(pod)?;
-        match references::first_referenced_resource(pod) {
-            Some(what) => self.reject(&format!("can not create pods that reference {what}")),
-            None => Ok(()),
+        if let Some(what) = references::first_referenced_resource(pod) {
+            return self.reject(&format!("can not create pods that reference {what}"));
         }
+        // A source of a type that this server does not know could refer to any object.
+        let is_unknown = |source: &Value| source["downwardAPI"].is_null();
+        let mut volumes = items(pod, "spec.volumes").iter();
+        let Some(volume) = volumes.find(|it| items(it, "projected.sources").iter().any(is_unknown))
+        else {
+            return Ok(());
+        };
+        let reason =
+            format!("unknown source for projected volume {}", quoted(text(volume, "name")));
+        Err(format!("error checking mirror pod for API references: {reason}").into())
     }
 
     /// Checks that the node is the only owner of a mirror pod.

@@ -38,10 +38,12 @@ pub(super) async fn warnings(
     let mut survey =
         PodSurvey { enforce, end: clock.now() + TIME_MAX, seen: 0, faults: BTreeMap::new() };
     let (mut controllers, mut siblings) = (HashSet::new(), Vec::new());
+    let mut exempt_pods = 0;
     // Check one pod of each controller first, because the pods of a controller are alike.
     for pod in &listed {
         let Some(value) = survey.read(pod, clock.now()).await else { break };
         if exempt.runtime_classes.iter().any(|class| value["spec"]["runtimeClassName"] == **class) {
+            exempt_pods += 1;
             continue;
         }
         match controller(&value) {
@@ -53,7 +55,7 @@ pub(super) async fn warnings(
         let Some(value) = survey.read(pod, clock.now()).await else { break };
         survey.check_pod(&value);
     }
-    survey.warnings(namespace, listed.len())
+    survey.warnings(namespace, listed.len() - exempt_pods)
 }
 
 fn controller(pod: &Value) -> Option<&str> {

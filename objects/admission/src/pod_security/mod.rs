@@ -117,9 +117,11 @@ impl PodSecurity {
                 if self.0.exempts(context, new, template) {
                     return Ok(Vec::new());
                 }
-                let policy =
-                    self.0.namespace_policy(cluster, object::text(new, "namespace")).await?;
-                Ok(policy.audit_and_warn(context, Pod::of(template)))
+                let policy = self.0.namespace_policy(cluster, object::text(new, "namespace")).await;
+                // A template is never rejected, even if its namespace cannot be read.
+                Ok(policy
+                    .map(|it| it.audit_and_warn(context, Pod::of(template)))
+                    .unwrap_or_default())
             }
             _ => Ok(Vec::new()),
         }
@@ -189,7 +191,7 @@ impl PodSecurityConfiguration {
 
     /// Returns the warning that the policy labels of an exempt namespace are ignored.
     fn exempt_namespace_warnings(&self, namespace: &Value, policy: &Policy) -> Vec<String> {
-        if policy.is_privileged() || *policy == self.defaults {
+        if policy.is_privileged() || policy.is_equivalent(&self.defaults) {
             return Vec::new();
         }
         let labels = &namespace["metadata"]["labels"];

@@ -152,6 +152,15 @@ impl Policy {
     pub(super) fn is_privileged(&self) -> bool {
         [self.enforce, self.audit, self.warn].iter().all(|it| it.level == SecurityLevel::Privileged)
     }
+
+    /// Returns whether two policies differ at most in the versions of privileged standards.
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        let checks = |policy: &Self| {
+            [policy.enforce, policy.audit, policy.warn]
+                .map(|it| (it.level != SecurityLevel::Privileged).then_some(it))
+        };
+        checks(self) == checks(other)
+    }
 }
 
 /// A reader of namespace labels that collects the invalid ones.

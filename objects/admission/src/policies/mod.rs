@@ -18,6 +18,7 @@ mod validating;
 mod validation;
 
 pub(super) use mutating::MutatingAdmissionPolicy;
+pub(super) use selection::StaticPolicy;
 pub(super) use validating::ValidatingAdmissionPolicy;
 
 /// Yields after an expensive evaluation, so that other requests on this thread can run and the

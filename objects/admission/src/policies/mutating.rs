@@ -13,9 +13,10 @@ use schema::Value;
 
 use super::metrics::{PolicyMetrics, check_labels};
 use super::patch::{self, MutationError};
-use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
+use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource, StaticPolicy};
 use crate::request::AdmissionRequest;
 use crate::request::view::RequestView;
+use crate::static_manifests::StaticSource;
 
 /// The MutatingAdmissionPolicy admission plugin.
 #[derive(Debug)]
@@ -25,11 +26,12 @@ pub(crate) struct MutatingAdmissionPolicy {
 }
 
 impl MutatingAdmissionPolicy {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(manifests: StaticSource<StaticPolicy>) -> Self {
         Self {
             source: PolicySource::new(
                 "mutatingadmissionpolicies",
                 "mutatingadmissionpolicybindings",
+                manifests,
             ),
             metrics: PolicyMetrics::new(
                 "apiserver_mutating_admission_policy",

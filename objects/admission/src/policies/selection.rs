@@ -13,12 +13,33 @@ use super::parameters::ParameterError;
 use super::policy::{AdmissionPolicy, PolicyBinding};
 use crate::request::AdmissionRequest;
 use crate::request::configured::Configurations;
+use crate::static_manifests::{StaticManifests, StaticSource};
 
 /// The source of the validating or the mutating admission policies, and of their bindings.
 #[derive(Debug)]
 pub(super) struct PolicySource {
     policies: Configurations<AdmissionPolicy>,
     bindings: Configurations<PolicyBinding>,
+    manifests: StaticSource<StaticPolicy>,
+}
+
+/// A policy from a static manifest, with its bindings.
+#[derive(Debug)]
+pub(crate) struct StaticPolicy {
+    policy: Arc<AdmissionPolicy>,
+    bindings: Vec<Arc<PolicyBinding>>,
+}
+
+impl StaticPolicy {
+    pub(crate) fn from_manifests(manifests: &StaticManifests) -> Vec<Self> {
+        let compile = |(name, policy): (&String, &Value)| {
+            let bindings =
+                manifests.bindings.values().filter(|it| it["spec"]["policyName"] == *name);
+            let bindings = bindings.map(PolicyBinding::read).map(Arc::new).collect();
+            Self { policy: Arc::new(AdmissionPolicy::read(policy)), bindings }
+        };
+        manifests.configurations.iter().map(compile).collect()
+    }
 }
 
 /// One evaluation of a policy, for one binding and one parameter object.
@@ -58,10 +79,15 @@ impl Invocation {
 
 impl PolicySource {
     /// Creates a source from the plural resource names of the policies and of the bindings.
-    pub(super) fn new(policies: &'static str, bindings: &'static str) -> Self {
+    pub(super) fn new(
+        policies: &'static str,
+        bindings: &'static str,
+        manifests: StaticSource<StaticPolicy>,
+    ) -> Self {
         Self {
             policies: Configurations::new(policies, AdmissionPolicy::read),
             bindings: Configurations::new(bindings, PolicyBinding::read),
+            manifests,
         }
     }
 
@@ -71,9 +97,9 @@ impl PolicySource {
         request: &AdmissionAttributes<'_>,
         cluster: ClusterView<'_>,
     ) -> bool {
-        let requested = &request.target.resource;
-        let is_policy = requested.group() == GROUP && requested.kind().contains("AdmissionPolicy");
-        !request.context.is_admitted && !is_policy && self.bindings.may_exist(cluster)
+        !request.context.is_admitted
+            && (self.manifests.is_some()
+                || !is_for_policy(request) && self.bindings.may_exist(cluster))
     }
 
     /// Selects the policies and bindings that apply to a request. *Errors*: the policies have not
@@ -83,6 +109,18 @@ impl PolicySource {
         request: &AdmissionRequest<'_>,
     ) -> Result<PolicySelection, Status> {
         let mut selection = PolicySelection::default();
+        if let Some(manifests) = &self.manifests {
+            for StaticPolicy { policy, bindings } in manifests.current().iter() {
+                if let Err(problem) =
+                    selection.add(request, policy, &Vec::from_iter(bindings)).await
+                {
+                    selection.record_misconfiguration(policy, None, &problem);
+                }
+            }
+        }
+        if is_for_policy(request.attributes) {
+            return Ok(selection);
+        }
         let policies = self.policies.all(request.cluster).await?;
         let bindings = self.bindings.all(request.cluster).await?;
         let mut by_policy: BTreeMap<&str, Vec<&Arc<PolicyBinding>>> = BTreeMap::new();
@@ -97,6 +135,13 @@ impl PolicySource {
         }
         Ok(selection)
     }
+}
+
+/// Returns whether a request writes a policy or a binding. Stored policies do not see such a
+/// request, so that a broken policy can always be removed.
+fn is_for_policy(request: &AdmissionAttributes<'_>) -> bool {
+    let resource = &request.target.resource;
+    resource.group() == GROUP && resource.kind().contains("AdmissionPolicy")
 }
 
 impl PolicySelection {

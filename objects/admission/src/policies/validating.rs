@@ -14,10 +14,11 @@ use schema::Value;
 use serde_json::json;
 
 use super::metrics::{PolicyMetrics, check_labels};
-use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource};
+use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource, StaticPolicy};
 use super::validation::{PolicyFindings, PolicyViolation, validate};
 use crate::request::view::RequestView;
 use crate::request::{AdmissionRequest, truncate_warnings};
+use crate::static_manifests::StaticSource;
 
 /// The key of the audit annotation that lists violations, and the maximum number of violations in
 /// that list.
@@ -91,11 +92,12 @@ impl Plugin for ValidatingAdmissionPolicy {
 }
 
 impl ValidatingAdmissionPolicy {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(manifests: StaticSource<StaticPolicy>) -> Self {
         Self {
             source: PolicySource::new(
                 "validatingadmissionpolicies",
                 "validatingadmissionpolicybindings",
+                manifests,
             ),
             metrics: PolicyMetrics::new(
                 "apiserver_validating_admission_policy",

@@ -139,7 +139,14 @@ impl<'a> AdmissionRequest<'a> {
             return Ok(Value::Null);
         }
         let found = self.cluster.get(NAMESPACES, "", namespace).await?;
-        found.ok_or_else(|| Status::not_found("", "namespaces", namespace))
+        let mut found = found.ok_or_else(|| Status::not_found("", "namespaces", namespace))?;
+        // Compat: expressions see only the fields that the type of `namespaceObject` declares.
+        object::metadata_mut(&mut found)
+            .retain(|name, _| name != "managedFields" && name != "ownerReferences");
+        if let Some(fields) = found.as_object_mut() {
+            fields.retain(|name, _| name != "apiVersion" && name != "kind");
+        }
+        Ok(found)
     }
 
     /// Builds a 403 status for this request.

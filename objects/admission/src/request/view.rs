@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api_base::access::action::{ActedOn, Action, ActionObject};
+use api_base::access::action::{ActedOn, Action, ActionDetails, ActionObject};
 use api_base::access::authz::Authorizers;
 use api_base::access::user::{SERVICE_ACCOUNT, User, service_account_groups};
 use api_base::selector::FieldSelector;
@@ -142,7 +142,9 @@ impl Authorizer for RequestAuthorizer {
         let objects = ActedOn { group, resource, subresource, namespace, name, fields };
         let path = question.path.as_deref();
         let object = path.map_or(ActionObject::Resource(objects), ActionObject::Page);
-        let verdict = authorizers.verdict(&Action { user, verb, object });
-        Decision { allowed: verdict.is_allowed, reason: verdict.reason, error: None }
+        let details =
+            ActionDetails { labels: &question.label_selector, ..ActionDetails::default() };
+        let verdict = authorizers.verdict_with_details(&Action { user, verb, object }, details);
+        Decision { allowed: verdict.is_allowed, reason: verdict.reason, error: verdict.error }
     }
 }

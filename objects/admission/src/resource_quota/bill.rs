@@ -13,12 +13,12 @@ const DEVICE_GROUP: &str = "resource.k8s.io";
 /// a batch.
 #[derive(Debug)]
 pub(super) struct Bill {
-    new: Value,
+    pub(super) new: Value,
     old: Option<Value>,
     is_status: bool,
-    measure: QuotaMeasure,
+    pub(super) measure: QuotaMeasure,
     /// The resources that the object will use after the write.
-    new_usage: Amounts,
+    pub(super) new_usage: Amounts,
     /// The resources that the object uses before the write.
     old_usage: Amounts,
 }
@@ -87,6 +87,21 @@ impl Bill {
         let (new_usage, old_usage) = (usage(new), request.old.map(usage).unwrap_or_default());
         let (new, old) = (new.clone(), request.old.cloned());
         Some(Self { new, old, is_status: subresource == "status", measure, new_usage, old_usage })
+    }
+
+    /// Returns whether a quota limits any resource of the object's kind, and has it in its scope.
+    pub(super) fn counts_against(&self, quota: &Value) -> bool {
+        let hard = Amounts::from_json(&quota["status"]["hard"]);
+        hard.names().any(|name| self.measure.matches_name(name))
+            && self.measure.is_in_scope(&quota["spec"], &self.new)
+    }
+
+    /// Returns whether the object's usage grows, or the object enters the scope of a given quota.
+    pub(super) fn adds_usage(&self, quotas: &[&Value]) -> bool {
+        let was_outside =
+            |old| quotas.iter().any(|quota| !self.measure.is_in_scope(&quota["spec"], old));
+        !self.new_usage.growth_from(&self.old_usage).is_empty()
+            || self.old.as_ref().is_some_and(was_outside)
     }
 
     /// Returns the amounts that the write adds to a quota whose current usage is `used`. *Errors*:

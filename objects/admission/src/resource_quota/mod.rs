@@ -10,6 +10,7 @@
 mod batch;
 mod bill;
 mod client;
+mod limited;
 
 use std::sync::Arc;
 
@@ -22,6 +23,7 @@ use tokio::sync::{Semaphore, oneshot};
 use self::batch::QuotaVerdict;
 use self::bill::Bill;
 pub(super) use self::client::QuotaClient;
+pub(super) use self::limited::LimitedResources;
 use api_base::status::Status;
 use registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin};
 
@@ -35,6 +37,7 @@ const QUEUES: usize = 64;
 #[derive(Debug)]
 pub(super) struct ResourceQuota {
     client: QuotaClient,
+    limited: LimitedResources,
     queues: Vec<Arc<BillQueue>>,
 }
 
@@ -54,9 +57,9 @@ struct WaitingBill {
 }
 
 impl ResourceQuota {
-    pub(super) fn new(client: QuotaClient) -> Self {
+    pub(super) fn new(client: QuotaClient, limited: LimitedResources) -> Self {
         let queue = || BillQueue { turn: Semaphore::new(1), waiting: Mutex::default() };
-        Self { client, queues: (0..QUEUES).map(|_| Arc::new(queue())).collect() }
+        Self { client, limited, queues: (0..QUEUES).map(|_| Arc::new(queue())).collect() }
     }
 
     fn queue(&self, namespace: &str) -> &Arc<BillQueue> {
@@ -88,10 +91,17 @@ impl Plugin for ResourceQuota {
         object: &Value,
     ) -> Result<(), Status> {
         let namespace = &request.target.namespace;
-        if cluster.list_namespace(QUOTAS, namespace).await?.is_empty() {
+        if self.limited.is_empty() && cluster.list_namespace(QUOTAS, namespace).await?.is_empty() {
             return Ok(());
         }
         let Some(bill) = Bill::for_write(cluster, request, object).await? else { return Ok(()) };
+        if !self.limited.is_empty() {
+            let quotas = cluster.list_cached(QUOTAS, Some(namespace)).await?;
+            self.limited.require_quotas(request, &bill, &quotas)?;
+            if quotas.is_empty() {
+                return Ok(());
+            }
+        }
         let (bill, quotas) = (Arc::new(bill), self.client.in_namespace(namespace)?);
         let queue = Arc::clone(self.queue(namespace));
         let verdict = match request.dry_run {

@@ -5,9 +5,9 @@
 //! parses the response, `call` makes the network call, and `mutating` and `validating` act on the
 //! result.
 //!
-//! Invariants: webhook configurations and admission policies are never sent to a webhook, so that a
-//! broken configuration can always be removed. An unresponsive webhook delays only the requests
-//! that call it, not other concurrent requests.
+//! Invariants: webhook configurations and admission policies are sent only to webhooks from static
+//! manifests, so that a broken configuration can always be removed. An unresponsive webhook delays
+//! only the requests that call it, not other concurrent requests.
 
 mod call;
 mod metrics;
@@ -29,9 +29,10 @@ use api_base::status::Status;
 use registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
 use resources::admissionregistration::GROUP;
 
-use self::webhook::Webhook;
+pub(super) use self::webhook::Webhook;
 use super::request::AdmissionRequest;
 use super::request::configured::Configurations;
+use super::static_manifests::StaticSource;
 
 /// The MutatingAdmissionWebhook admission plugin.
 #[derive(Debug)]
@@ -48,39 +49,51 @@ pub(super) struct ValidatingAdmissionWebhook {
 }
 
 impl MutatingAdmissionWebhook {
-    pub(super) fn new(calls: &Arc<WebhookCaller>) -> Self {
-        let known = KnownWebhooks::new("mutatingwebhookconfigurations");
+    pub(super) fn new(calls: &Arc<WebhookCaller>, manifests: StaticSource<Arc<Webhook>>) -> Self {
+        let known = KnownWebhooks::new("mutatingwebhookconfigurations", manifests);
         Self { known, calls: Arc::clone(calls) }
     }
 }
 
 impl ValidatingAdmissionWebhook {
-    pub(super) fn new(calls: &Arc<WebhookCaller>) -> Self {
-        let known = KnownWebhooks::new("validatingwebhookconfigurations");
+    pub(super) fn new(calls: &Arc<WebhookCaller>, manifests: StaticSource<Arc<Webhook>>) -> Self {
+        let known = KnownWebhooks::new("validatingwebhookconfigurations", manifests);
         Self { known, calls: Arc::clone(calls) }
     }
 }
 
 /// The webhooks from all mutating, or from all validating, webhook configurations.
 #[derive(Debug)]
-struct KnownWebhooks(Configurations<Vec<Arc<Webhook>>>);
+struct KnownWebhooks {
+    stored: Configurations<Vec<Arc<Webhook>>>,
+    manifests: StaticSource<Arc<Webhook>>,
+}
 
 impl KnownWebhooks {
-    fn new(plural: &'static str) -> Self {
-        Self(Configurations::new(plural, Webhook::from_configuration))
+    fn new(plural: &'static str, manifests: StaticSource<Arc<Webhook>>) -> Self {
+        Self { stored: Configurations::new(plural, Webhook::from_configuration), manifests }
     }
 
     /// Returns whether any webhook may have to see the request.
     fn may_match(&self, request: &AdmissionAttributes<'_>, cluster: ClusterView<'_>) -> bool {
         !request.context.is_admitted
-            && request.target.resource.group() != GROUP
-            && self.0.may_exist(cluster)
+            && (self.manifests.is_some()
+                || request.target.resource.group() != GROUP && self.stored.may_exist(cluster))
     }
 
     /// Returns the webhooks in the order in which they are called.
-    async fn all(&self, cluster: ClusterView<'_>) -> Result<Vec<Arc<Webhook>>, Status> {
-        let configurations = self.0.all(cluster).await?;
-        Ok(configurations.iter().flat_map(|webhooks| webhooks.iter().cloned()).collect())
+    async fn list(
+        &self,
+        request: &AdmissionAttributes<'_>,
+        cluster: ClusterView<'_>,
+    ) -> Result<Vec<Arc<Webhook>>, Status> {
+        let mut webhooks =
+            self.manifests.as_ref().map(|it| it.current().to_vec()).unwrap_or_default();
+        if request.target.resource.group() != GROUP {
+            let configurations = self.stored.all(cluster).await?;
+            webhooks.extend(configurations.iter().flat_map(|webhooks| webhooks.iter().cloned()));
+        }
+        Ok(webhooks)
     }
 }
 

@@ -74,7 +74,7 @@ impl WebhookCaller {
     ) -> Result<(), Status> {
         let AdmissionAttributes { context, target, .. } = *attributes;
         let round = attributes.reinvocation().number();
-        for (index, webhook) in known.all(cluster).await?.iter().enumerate() {
+        for (index, webhook) in known.list(attributes, cluster).await?.iter().enumerate() {
             if !attributes.reinvocation().includes(&webhook.id) {
                 continue;
             }

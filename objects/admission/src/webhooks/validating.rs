@@ -29,7 +29,7 @@ impl WebhookCaller {
     ) -> Result<(), Status> {
         let mut matching: Vec<(Arc<Webhook>, Arc<ServedResource>)> = Vec::new();
         let mut versioned: HashMap<String, [Value; 2]> = HashMap::new();
-        for webhook in known.all(request.cluster).await? {
+        for webhook in known.list(request.attributes, request.cluster).await? {
             let Some(resource) = request.version_for(&webhook.filter).await? else { continue };
             if let Entry::Vacant(version) = versioned.entry(resource.facts.api_version()) {
                 version.insert(request.versioned_objects(&resource).await?);

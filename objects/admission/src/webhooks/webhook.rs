@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use crate::request::filter::RequestFilter;
 use crate::request::view::compile_conditions;
+use crate::static_manifests::StaticManifests;
 
 /// The maximum number of concurrent calls to one webhook. Further requests are rejected, because
 /// they would occupy the seats of requests that do not involve this webhook.
@@ -48,7 +49,7 @@ impl ReviewVersion {
 
 /// One admission webhook of a webhook configuration.
 #[derive(Debug)]
-pub(super) struct Webhook {
+pub(crate) struct Webhook {
     /// An identifier that is unique among all webhooks.
     pub(super) id: String,
     pub(super) configuration: String,
@@ -70,6 +71,10 @@ pub(super) struct Webhook {
 }
 
 impl Webhook {
+    pub(crate) fn from_manifests(manifests: &StaticManifests) -> Vec<Arc<Self>> {
+        manifests.configurations.values().flat_map(Self::from_configuration).collect()
+    }
+
     /// Parses all webhooks of a configuration, in order.
     pub(super) fn from_configuration(configuration: &Value) -> Vec<Arc<Self>> {
         let name = text(configuration, "metadata.name");

@@ -183,7 +183,11 @@ impl Authorizers {
 
     /// Like [`Self::verdict`], for an action on one version of an API.
     pub fn verdict_for_version(&self, action: &Action<'_>, version: &str) -> Verdict {
-        let details = ActionDetails { version, ..ActionDetails::default() };
+        self.verdict_with_details(action, ActionDetails { version, ..ActionDetails::default() })
+    }
+
+    /// Like [`Self::verdict`], with the details that only webhooks consider.
+    pub fn verdict_with_details(&self, action: &Action<'_>, details: ActionDetails<'_>) -> Verdict {
         let mut decision = pin!(self.decide(action, details));
         if let Some(verdict) = decision.as_mut().now_or_never() {
             return verdict;

@@ -21,8 +21,10 @@ use schema::Value;
 /// The name of the API group.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 
-const RESERVED_SUFFIX: &str = ".static.k8s.io";
-const RESERVED_MESSAGE: &str = "names ending with \".static.k8s.io\" are reserved for static \
+/// The end of the name of every object in a static manifest.
+pub const RESERVED_SUFFIX: &str = ".static.k8s.io";
+/// The detail of the validation error for a name with that suffix.
+pub const RESERVED_MESSAGE: &str = "names ending with \".static.k8s.io\" are reserved for static \
     manifest-based configurations and cannot be managed via the API";
 
 /// Rejects the names that Kubernetes reserves for configurations loaded from static manifests.

@@ -68,12 +68,17 @@ pub fn first_referenced_resource(pod: &Value) -> Option<&'static str> {
         return Some("resourceclaims");
     }
     let sources = [
+        ("configMap", "configmaps (via configmap volumes)"),
+        ("secret", "secrets (via secret volumes)"),
+        ("azureFile", "secrets (via azureFile volumes)"),
         ("csi", "csidrivers (via CSI volumes)"),
         ("glusterfs", "endpoints (via glusterFS volumes)"),
         ("persistentVolumeClaim", "persistentvolumeclaims"),
         ("ephemeral", "persistentvolumeclaims (via ephemeral volumes)"),
     ];
     let projected = [
+        ("configMap", "configmaps (via projected volumes)"),
+        ("secret", "secrets (via projected volumes)"),
         ("serviceAccountToken", "serviceaccounts (via projected volumes)"),
         ("clusterTrustBundle", "clustertrustbundles"),
         ("podCertificate", "podcertificates"),
