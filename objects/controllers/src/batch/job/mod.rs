@@ -155,7 +155,11 @@ impl Jobs {
         let is_current = self.own.expectations.met(key);
         let (client, finalizer) = (&self.own.client, Some(view::FINALIZER));
         let mut pods = claim_tracked(client, &*job, selector, &self.pods, finalizer).await?;
-        if is_current && !is_being_deleted(job.meta()) {
+        // Surplus pods lose their finalizer before they are deleted. If a deletion fails, adding
+        // the finalizer again would trigger the next attempt at once, without a backoff.
+        let allowed = if spec.suspend == Some(true) { 0 } else { spec.parallelism.unwrap_or(1) };
+        let active = view::to_count(pods.iter().filter(|pod| pods::is_active(pod)).count());
+        if is_current && !is_being_deleted(job.meta()) && active <= allowed {
             // Add the finalizer to active pods that lack it: an older release created them, or they
             // lost the finalizer before they were deleted.
             let untracked = |pod: &&mut Arc<Pod>| pods::is_active(pod) && !has_finalizer(pod);

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use controller_runtime::api::requests::{create, delete, update};
 use controller_runtime::context::Context;
 use controller_runtime::controller::on_change;
-use controller_runtime::error::{Error, is_namespace_terminating, is_not_found};
+use controller_runtime::error::{
+    Error, is_conflict, is_namespace_terminating, is_not_found, message_of,
+};
 use controller_runtime::informer::lookup::{Lookup, both_states};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
@@ -128,11 +130,18 @@ impl SliceWriter {
                 Ok(written) => self.written.wrote(service, &written),
                 Err(error) if is_namespace_terminating(&error) => return Ok(()),
                 Err(error) if is_not_found(&error) => return Err(Error::Behind(slice.name_any())),
-                Err(error) => return Err(error.into()),
+                Err(error) => {
+                    let action =
+                        slice.metadata.name.map_or("create".into(), |it| format!("update {it}"));
+                    return Err(describe_failure(&action, service, error));
+                }
             }
         }
         for slice in spare.into_iter().chain(orphans) {
-            delete(&self.client, &*slice).await?;
+            let action = format!("delete {}", slice.name_any());
+            delete(&self.client, &*slice)
+                .await
+                .map_err(|error| describe_failure(&action, service, error))?;
         }
         Ok(())
     }
@@ -168,6 +177,15 @@ impl SliceTemplate {
             endpoints: Some(endpoints).filter(|list| !list.is_empty()),
         })
     }
+}
+
+/// Adds the failed action to an error, unless the error is a conflict, which is only retried.
+fn describe_failure(action: &str, service: &ObjectKey, error: kube::Error) -> Error {
+    if is_conflict(&error) {
+        return error.into();
+    }
+    let cause = message_of(&error);
+    Error::Object(format!("failed to {action} EndpointSlice for Service {service}: {cause}"))
 }
 
 /// Sets an annotation, or removes it if `value` is `None`.

@@ -20,7 +20,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use controller_runtime::api::Api;
+use controller_runtime::api::{Api, requests};
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::{self, Error, ReconcileResult};
@@ -143,7 +143,24 @@ impl NodeLifecycleController {
         } else {
             self.marked.lock().remove(key);
         }
+        self.update_beta_labels(&node).await?;
         Ok(None)
+    }
+
+    /// Copies the labels for the operating system and the architecture to their deprecated names,
+    /// which older manifests still select.
+    async fn update_beta_labels(&self, node: &Node) -> Result<(), Error> {
+        let Some(labels) = &node.metadata.labels else { return Ok(()) };
+        let outdated = ["kubernetes.io/os", "kubernetes.io/arch"].into_iter().filter_map(|key| {
+            let (beta, value) = (format!("beta.{key}"), labels.get(key)?);
+            (labels.get(&beta) != Some(value)).then(|| (beta, json!(value)))
+        });
+        let outdated: serde_json::Map<_, _> = outdated.collect();
+        if !outdated.is_empty() {
+            let patch = json!({"metadata": {"labels": outdated}});
+            requests::patch(&self.context.client, node, patch).await?;
+        }
+        Ok(())
     }
 
     /// Records the node's latest heartbeat timestamps. Returns whether they changed.
@@ -205,7 +222,7 @@ impl NodeLifecycleController {
         }));
         let nodes: Api<Node> = Api::all(self.context.client.clone());
         let patched = nodes.patch_status(name, &PatchParams::default(), &patch).await;
-        if error::ignore_not_found(patched)?.is_some() {
+        if error::ignore_not_found(patched)?.is_some() && taints::readiness(node) == "True" {
             let text = format!("Node {name} status is now: NodeNotReady");
             self.recorder.normal(node, "NodeNotReady", text);
         }
