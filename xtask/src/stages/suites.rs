@@ -73,6 +73,16 @@ pub(crate) const SUITES: &[Suite] = &[
     script("dashboard and alerts", 2, "jepsen-like-tests/monitoring/check.py")
         .needs("prometheus")
         .whole_in_test(),
+    script("control plane metrics", 3, "jepsen-like-tests/monitoring/control_plane.py")
+        .needs("prometheus")
+        .whole_in_test(),
+    // Kubernetes passes the same queries, which shows that the series have the same meaning.
+    script(
+        "control plane metrics, Kubernetes",
+        3,
+        "jepsen-like-tests/monitoring/control_plane.py --kubernetes",
+    )
+    .needs("etcd, kubernetes, prometheus"),
     script("console", 5, "jepsen-like-tests/console/run.sh"),
     store("clients, Go", 1, "clients --only Go").needs("etcd, clients-go").whole_in_test(),
     store("clients, Java", 1, "clients --only Java").needs("etcd, clients-java").whole_in_test(),
@@ -125,6 +135,8 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("Kubernetes recorded responses", 2, "record --check").whole_in_test(),
     kubernetes("Kubernetes recorded cases", 3, "replay").needs("").whole_in_test().in_release(),
     script("coverage", 20, "jepsen-like-tests/coverage/run.sh").needs("coverage"),
+    script("coverage of controllers", 35, "jepsen-like-tests/coverage/run.sh controllers")
+        .needs("coverage-controllers"),
     kubernetes("kubectl transcripts", 4, "kubectl").in_release(),
     kubernetes("ecosystem", 5, "ecosystem").needs("etcd, ecosystem"),
     script("envtest", 4, "jepsen-like-tests/ecosystem/envtest/run.sh").needs("kubectl"),
@@ -142,7 +154,13 @@ pub(crate) const SUITES: &[Suite] = &[
     on_nodes("node footprint", 4, "jepsen-like-tests/cluster/node/footprint.sh").on_release_build(),
     on_nodes("containers", 1, "jepsen-like-tests/cluster/node/sample.sh").whole_in_test(),
     on_nodes("streams", 3, "jepsen-like-tests/cluster/streams.sh"),
-    on_nodes("pages with containers", 30, "jepsen-like-tests/cluster/pages.sh"),
+    on_nodes("pages with containers", 35, "jepsen-like-tests/cluster/pages.sh"),
+    script(
+        "end-to-end tests beyond conformance",
+        15,
+        "jepsen-like-tests/conformance/run.sh --set extended",
+    )
+    .needs("root, conformance"),
     kubernetes("walk", 2, "walk"),
     kubernetes("control plane", 5, "control-plane"),
 ];
