@@ -13,6 +13,9 @@ from pathlib import Path
 FOLDER = Path(__file__).resolve().parent
 BLOCK = re.compile(r"(.+):(\d+)\.\d+,(\d+)\.\d+ (\d+) (\d+)")
 FUNCTION = re.compile(r"func (?:\([^)]*\) )?(\w+)")
+# The rows of both tables that apply to the controllers' profile name one of these folders.
+CONTROLLERS = re.compile(r"pkg/\(?(controller|scheduler)\b")
+COMPONENT = re.compile(r"k8s\.io/(?:kubernetes/pkg/(?:controller/(?:volume/)?|scheduler/framework/(?:plugins/)?))?(\w+)")
 
 
 @dataclass(frozen=True)
@@ -85,16 +88,31 @@ def print_blocks(blocks: list[Block]) -> None:
         print(f"  {block.first_line}: {' '.join(line.strip() for line in lines)[:200]}")
 
 
+def print_components(blocks: list[Block]) -> None:
+    """Prints the coverage of each controller and scheduler plugin."""
+    reached: Counter[str] = Counter()
+    totals: Counter[str] = Counter()
+    for block in blocks:
+        if block.statements and (name := COMPONENT.match(block.file)):
+            totals[name[1]] += block.statements
+            reached[name[1]] += block.statements * block.is_reached
+    for component, total in totals.items():
+        print(f"  {component}: {100 * reached[component] / total:.0f} % of {total}")
+
+
 def main() -> int:
     """Prints the coverage of each area, and fails if it has fallen or an exclusion is not used."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("profile", type=Path)
     parser.add_argument("--list", metavar="REGEX", help="list the unreached statements of the files that match")
+    parser.add_argument("--controllers", action="store_true", help="the profile is of the controllers and the scheduler")
     arguments = parser.parse_args()
-    blocks, exclusions = read_profile(arguments.profile), read_table("unreachable.txt")
+    blocks = read_profile(arguments.profile)
+    areas = [row for row in read_table("areas.txt") if bool(CONTROLLERS.search(row[3])) == arguments.controllers]
+    exclusions = [row for row in read_table("unreachable.txt") if bool(CONTROLLERS.search(row[0])) == arguments.controllers]
     excluded: Counter[int] = Counter()
     results: list[bool] = []
-    for area, goal, floor, files in read_table("areas.txt"):
+    for area, goal, floor, files in areas:
         own = [block for block in blocks if re.search(files, block.file)]
         reached = sum(block.statements for block in own if block.is_reached)
         missed: list[Block] = []
@@ -110,6 +128,8 @@ def main() -> int:
         total, whole = reached + sum(it.statements for it in missed), sum(it.statements for it in own)
         percent = 100 * reached / max(total, 1)
         print(f"{area}: {percent:.1f} % ({reached} of {total}; {whole - total} left out; goal {goal} %, floor {floor} %)")
+        if arguments.controllers:
+            print_components([block for block in own if block.is_reached] + missed)
         results.append(percent >= float(floor))
     unused = [row for index, row in enumerate(exclusions) if not excluded[index]]
     for cells in unused:
