@@ -163,7 +163,7 @@ fn is_zero(value: &Value) -> bool {
 }
 
 fn set(service: &mut Value, field: &str, value: Value) {
-    let Some(spec) = service["spec"].as_object_mut() else { return };
+    let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return };
     if value.is_null() {
         spec.remove(field);
     } else {
