@@ -86,17 +86,27 @@ has_started() { grep 'ready in' "$SANDBOX/$1.log" || ! kill -0 "${nodes[$1]}"; }
 
 # add_machine NAME: a further machine on the same network, 192.0.2.2 and so on.
 add_machine() {
-  mkdir -p "$SANDBOX/.machines"
-  local number=$(($(find "$SANDBOX/.machines" -type f | wc -l) + 2))
-  SANDBOX_NAME=$1 SANDBOX_ADDRESS=192.0.2.$number "$cluster/sandbox.sh" \
+  mkdir -p "$SANDBOX"/.{machines,addresses}
+  echo "192.0.2.$(($(find "$SANDBOX/.machines" -type f | wc -l) + 2))" >"$SANDBOX/.addresses/$1"
+  boot_machine "$1"
+}
+
+address_of() { if [ "$1" = one ]; then echo 192.0.2.1; else cat "$SANDBOX/.addresses/$1"; fi; }
+
+# boot_machine NAME: starts a machine with the addresses and the disk that it had before. No program runs on it yet.
+boot_machine() {
+  local address
+  address=$(address_of "$1")
+  SANDBOX_NAME=$1 SANDBOX_ADDRESS=$address SANDBOX_DISK=$SANDBOX/.disks/$1 "$cluster/sandbox.sh" \
     sh -c 'touch "$0" && exec sleep infinity' "$SANDBOX/.$1.up" >"$SANDBOX/.$1.errors" 2>&1 &
   soon rm "$SANDBOX/.$1.up"
   pgrep --parent "$(pgrep --parent $!)" >"$SANDBOX/.machines/$1"
   on "$1" ip link delete lan
-  ip link add "to-$1" master lan up type veth peer name lan netns "$(first_process "$1")"
+  ip link add "to-$1" master lan up type veth peer name lan netns "$(first_process "$1")" \
+    address "02:00:00:00:00:$(printf %02x "${address##*.}")"
   # A NodePort may send a packet back to the machine that it came from.
   ip link set "to-$1" type bridge_slave hairpin on
-  on "$1" sh -ec "ip link set lan up; ip address add 192.0.2.$number/24 dev lan; ip route add default via 192.0.2.254"
+  on "$1" sh -ec "ip link set lan up; ip address add $address/24 dev lan; ip route add default via 192.0.2.254"
 }
 
 first_process() { cat "$SANDBOX/.machines/$1"; }

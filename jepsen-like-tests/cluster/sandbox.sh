@@ -6,7 +6,8 @@
 #   sandbox.sh --enter PID COMMAND...   on the machine where that process runs
 #
 # The address is on the bridge `lan`, whose gateway does not exist: no packet leaves. /run, /var/lib, /var/log, /mnt and /srv
-# start empty; other files are shared. $SANDBOX is a folder that is removed at the end.
+# start empty; other files are shared. $SANDBOX is a folder that is removed at the end. If $SANDBOX_DISK names a folder, it
+# keeps /var/lib, /var/log, /mnt and /srv for a later sandbox.
 set -euo pipefail
 self=$(realpath "${BASH_SOURCE[0]}")
 export PATH=${ENGRAM_PEERS:-${ENGRAM_CACHE:-$HOME/.cache/engram}/peers/bin}:$PATH:/usr/sbin:/sbin
@@ -66,8 +67,8 @@ cover() {
 }
 
 isolate() {
-  local name=${SANDBOX_NAME:-one} address=${SANDBOX_ADDRESS:-192.0.2.1} folder setting
-  unset SANDBOX_NAME SANDBOX_ADDRESS
+  local name=${SANDBOX_NAME:-one} address=${SANDBOX_ADDRESS:-192.0.2.1} disk=${SANDBOX_DISK:-$SANDBOX/.machine} folder setting
+  unset SANDBOX_NAME SANDBOX_ADDRESS SANDBOX_DISK
   echo "$name" >/proc/sys/kernel/hostname
   ip link set lo up
   # Without an address of its own, a bridge takes that of a port, and changes it with the ports.
@@ -75,10 +76,10 @@ isolate() {
   ip address add "$address/24" dev lan
   ip route add default via 192.0.2.254
   mount_cgroups
-  mkdir -p "$SANDBOX"/.machine/{var/lib,var/log,mnt,srv}
-  for folder in /var/lib/{dpkg,apt}; do [ ! -d $folder ] || mount --mkdir --bind $folder "$SANDBOX/.machine$folder"; done
+  mkdir -p "$SANDBOX/.machine" "$disk"/{var/lib,var/log,mnt,srv}
+  for folder in /var/lib/{dpkg,apt}; do [ ! -d $folder ] || mount --mkdir --bind $folder "$disk$folder"; done
   for folder in /var/lib /var/log /mnt /srv; do
-    [[ ! -d $folder || $self = $folder/* ]] || mount --rbind "$SANDBOX/.machine$folder" $folder
+    [[ ! -d $folder || $self = $folder/* ]] || mount --rbind "$disk$folder" $folder
   done
   mount -t tmpfs tmpfs /run
   # It may be a link into /run.
