@@ -35,6 +35,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "base64",
         Only(&[
+            "engram",
             "go_text",
             "cel_rules",
             "schema",
@@ -120,7 +121,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
             &["credentials", "resources", "controllers"],
         ),
     ),
-    ("x509-parser", OnlyAndTests(&["server", "kubernetes_harness"], &["credentials"])),
+    ("x509-parser", OnlyAndTests(&["engram", "server", "kubernetes_harness"], &["credentials"])),
     ("yasna", Only(&["credentials"])),
     ("aes", Only(&["api_storage"])),
     ("aes-gcm", Only(&["api_storage"])),
@@ -284,6 +285,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "serde",
         Only(&[
+            "engram",
             "store",
             "raft",
             "server",

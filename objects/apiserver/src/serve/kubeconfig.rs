@@ -25,12 +25,7 @@ pub struct Kubeconfig(Value);
 impl Kubeconfig {
     /// Builds a kubeconfig in which the user name is prefixed, so `admin` becomes `engram-admin`.
     /// `server` is a URL, and `cas` is PEM.
-    pub(super) fn new(
-        user: &str,
-        server: String,
-        cas: &str,
-        client: &PemPair,
-    ) -> Result<Self, PkiError> {
+    pub fn new(user: &str, server: String, cas: &str, client: &PemPair) -> Result<Self, PkiError> {
         let source = format!("the client certificate of {user}");
         let certificate = pki::plain_certificates(&client.certificate, &source)?;
         let key = credentials::pem::encode_private_key(&pki::private_key(&client.key, &source)?);
@@ -53,7 +48,7 @@ impl Kubeconfig {
 
     /// Refers to the user's certificate and key by file path instead of embedding them, so that a
     /// client sees renewals.
-    pub(super) fn with_files(mut self, files: &PairFiles) -> Self {
+    pub fn with_files(mut self, files: &PairFiles) -> Self {
         if let (Some(certificate), Some(key)) = (files.certificate.to_str(), files.key.to_str()) {
             self.0["users"][0]["user"] =
                 json!({"client-certificate": certificate, "client-key": key});
@@ -63,7 +58,7 @@ impl Kubeconfig {
 
     /// Refers to the trusted certificates by file path instead of embedding them, if `path` is a
     /// regular file.
-    pub(super) fn with_ca_file(mut self, path: &Path) -> Self {
+    pub fn with_ca_file(mut self, path: &Path) -> Self {
         if let Some(path) = path.to_str().filter(|_| path.is_file()) {
             let cluster = &mut self.0["clusters"][0]["cluster"];
             *cluster = json!({"server": cluster["server"], "certificate-authority": path});
@@ -77,7 +72,7 @@ impl Kubeconfig {
     }
 
     /// Creates or updates the kubeconfig file, readable only by its owner.
-    pub(super) fn write(&self, path: &Path) -> io::Result<()> {
+    pub fn write(&self, path: &Path) -> io::Result<()> {
         let Some(text) = private_file::read_if_present(path)? else {
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
             parent.map_or(Ok(()), private_file::make_folder)?;

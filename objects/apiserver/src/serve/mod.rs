@@ -24,7 +24,7 @@ mod listener;
 mod local_store;
 mod options;
 pub mod pki;
-mod private_file;
+pub mod private_file;
 mod readiness;
 mod server;
 mod shutdown;

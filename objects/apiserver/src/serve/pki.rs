@@ -335,7 +335,7 @@ pub(super) fn is_issued_by_engram(file: &str) -> bool {
 
 /// Derives the serial number from the key. This marks the certificates that Engram may renew,
 /// whichever CA signed them. It is not a secret and grants nothing.
-fn serial_for(key: &[u8]) -> [u8; 16] {
+pub fn serial_for(key: &[u8]) -> [u8; 16] {
     let digest = Sha256::new_with_prefix("engram cert-dir").chain_update(key).finalize();
     let mut serial = [1; 16];
     serial[1..].copy_from_slice(&digest[..15]);
@@ -396,12 +396,14 @@ fn read_or_create(
     }
 }
 
-fn new_key() -> Result<String, PkiError> {
+/// Generates an ECDSA key on the curve P-256, as PEM.
+pub fn new_key() -> Result<String, PkiError> {
     let pkcs8 = KeyPair::generate()?.serialize_der();
     Ok(pem::encode_private_key(&PrivateKeyDer::Pkcs8(pkcs8.into())))
 }
 
-fn is_pair(certificate: &Certificate, key: &str) -> bool {
+/// Returns whether PEM text holds the private key of a certificate.
+pub fn is_pair(certificate: &Certificate, key: &str) -> bool {
     SigningKey::from_pem(key).is_ok_and(|key| key.public().matches(certificate))
 }
 
@@ -414,9 +416,14 @@ fn self_signed_ca(file: &str, key: &str, key_path: &Path) -> Result<String, PkiE
         let path = show(&key_path.with_extension("crt"));
         PkiError::Missing(path, format!("replacing {file}.key"))
     })?;
-    let mut params = CertificateParams::new(Vec::new())?;
+    Ok(pem::encode("CERTIFICATE", ca_params(ca_name(file)).self_signed(&key)?.der()))
+}
+
+/// Returns the content of the certificate of a new CA, which is valid for ten years.
+pub fn ca_params(common_name: String) -> CertificateParams {
+    let mut params = CertificateParams::default();
     params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, ca_name(file));
+    params.distinguished_name.push(DnType::CommonName, common_name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![
         KeyUsagePurpose::DigitalSignature,
@@ -428,7 +435,7 @@ fn self_signed_ca(file: &str, key: &str, key_path: &Path) -> Result<String, PkiE
         (std::time::UNIX_EPOCH + since_epoch).into()
     };
     (params.not_before, params.not_after) = (time(now() - DAY_SECONDS), time(now() + CA_SECONDS));
-    Ok(pem::encode("CERTIFICATE", params.self_signed(&key)?.der()))
+    params
 }
 
 fn warn_of_expiry(certificate: &Certificate, path: &Path) {

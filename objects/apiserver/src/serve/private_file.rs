@@ -9,12 +9,12 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
 /// Creates a folder that only its owner may enter. An existing folder is left unchanged.
-pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
+pub fn make_folder(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
 /// Reads a file; returns `None` if it does not exist.
-pub(super) fn read_if_present(path: &Path) -> io::Result<Option<String>> {
+pub fn read_if_present(path: &Path) -> io::Result<Option<String>> {
     match std::fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -23,7 +23,7 @@ pub(super) fn read_if_present(path: &Path) -> io::Result<Option<String>> {
 }
 
 /// Writes a new file of mode 600. *Errors*: `AlreadyExists` if anything has that name.
-pub(super) fn create(path: &Path, text: &str) -> io::Result<()> {
+pub fn create(path: &Path, text: &str) -> io::Result<()> {
     publish(path, text, |staged| match std::fs::hard_link(staged, path) {
         // Some file systems have no hard links.
         Err(_) if path.symlink_metadata().is_err() => std::fs::rename(staged, path),
@@ -32,7 +32,7 @@ pub(super) fn create(path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Replaces a file that Engram created with a new file of mode 600.
-pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     publish(path, text, |staged| std::fs::rename(staged, path))
 }
 

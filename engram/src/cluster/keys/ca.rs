@@ -1,0 +1,149 @@
+//! A certificate authority (CA) of the cluster: creates it and its successor, and issues its
+//! certificates.
+//!
+//! Must not know: files, and the steps of a rotation.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use apiserver::serve::pki::{self, PemPair};
+use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms, pem};
+use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyIdMethod, KeyPair};
+use serde::{Deserialize, Serialize};
+use x509_parser::asn1_rs::Tag;
+use x509_parser::extensions::ParsedExtension;
+
+use super::{format_time, now_s};
+
+pub(super) const CLIENT_AUTH: &str = "client auth";
+pub(super) const SERVER_AUTH: &str = "server auth";
+/// The number of rotations after which a client that never rereads its CA file stops working. Each
+/// rotation adds a certificate to the handshake, and some clients limit a chain to eight.
+const CROSS_CERTIFICATES_MAX: usize = 5;
+
+/// The CAs of a cluster. A certificate of one CA is not accepted in place of another CA's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CaName {
+    Kubernetes,
+    FrontProxy,
+    /// The CA of the store's client port.
+    Store,
+    /// The CA of Raft and of the management service.
+    Peer,
+}
+
+impl CaName {
+    pub(crate) const ALL: [Self; 4] = [Self::Kubernetes, Self::FrontProxy, Self::Store, Self::Peer];
+
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Kubernetes => "kubernetes",
+            Self::FrontProxy => "front-proxy",
+            Self::Store => "store",
+            Self::Peer => "peer",
+        }
+    }
+}
+
+/// A CA with its key, as PEM.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Ca {
+    /// The CA's certificate. An adopted CA may be followed by other certificates that are trusted.
+    pub(super) certificate: String,
+    pub(super) key: String,
+    /// This CA as signed by its predecessor, then the predecessor as signed by its own, and so on.
+    /// Servers present these certificates for clients that know only an earlier CA.
+    #[serde(default)]
+    pub(super) cross_certificates: Vec<String>,
+}
+
+impl Ca {
+    pub(super) fn generate(name: CaName, predecessor: Option<&Ca>) -> Result<Self> {
+        // Clients select a CA by its name, so a successor needs a name of its own.
+        let name = format!("engram-{}-ca-{:08x}", name.as_str(), rand::random::<u32>());
+        let (mut params, key) = (pki::ca_params(name), KeyPair::generate()?);
+        let certificate = pem::encode("CERTIFICATE", params.self_signed(&key)?.der());
+        let mut cross_certificates = Vec::new();
+        if let Some(old) = predecessor {
+            let (issuer, has_key_id) = old.to_issuer()?;
+            params.use_authority_key_identifier_extension = has_key_id;
+            let signed = params.signed_by(&key, &issuer)?;
+            cross_certificates.push(pem::encode("CERTIFICATE", signed.der()));
+            cross_certificates.extend(old.cross_certificates.iter().cloned());
+            cross_certificates.truncate(CROSS_CERTIFICATES_MAX);
+        }
+        Ok(Ca { certificate, key: key.serialize_pem(), cross_certificates })
+    }
+
+    /// Uses an existing CA. *Errors*: the texts are not a certificate and its key.
+    pub(super) fn adopt(certificate: &str, key: &str) -> Result<Self> {
+        Authority::from_pem(certificate, key)?;
+        let certificates = pem::certificates(certificate.as_bytes())?;
+        Ok(Ca {
+            certificate: certificates.iter().map(|it| pem::encode("CERTIFICATE", it)).collect(),
+            key: pem::encode_private_key(&pem::private_key(key.as_bytes())?),
+            cross_certificates: Vec::new(),
+        })
+    }
+
+    pub(super) fn parse(&self) -> Result<Certificate> {
+        Certificate::from_pem(&self.certificate).context("the certificate of a CA is damaged")
+    }
+
+    /// Creates a key and its certificate, which expires with the CA at the latest.
+    pub(super) fn issue(
+        &self,
+        request: CertificateRequest,
+        purposes: &[&str],
+        lifetime: Duration,
+    ) -> Result<PemPair> {
+        let (ca, now_seconds) = (self.parse()?, now_s());
+        ensure!(
+            ca.validity.contains(&now_seconds),
+            "the CA {} is valid from {} to {}, but the clock of this machine shows {}",
+            ca.subject.common_name(),
+            format_time(ca.validity.start),
+            format_time(ca.validity.end),
+            format_time(now_seconds),
+        );
+        let key = pki::new_key()?;
+        let public = SigningKey::from_pem(&key)?.public().clone();
+        let usages = purposes.iter().chain(&["digital signature"]);
+        let terms = Terms {
+            usages: &usages.map(|usage| (*usage).to_owned()).collect::<Vec<_>>(),
+            now_seconds,
+            seconds: u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).into(),
+            serial: pki::serial_for(&public.to_der()),
+        };
+        let authority = Authority::from_pem(&self.certificate, &self.key)?;
+        Ok(PemPair { certificate: authority.sign(&request.with_key(&public), &terms)?, key })
+    }
+
+    /// Returns this CA as the issuer of another CA, and whether it has a key identifier. Clients
+    /// compare names byte by byte, so the name keeps its string types.
+    fn to_issuer(&self) -> Result<(Issuer<'static, KeyPair>, bool)> {
+        let all = pem::certificates(self.certificate.as_bytes())?;
+        let der = all.first().context("a CA has no certificate")?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(der)?;
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        for attribute in parsed.subject().iter_attributes() {
+            let oid: Vec<u64> = attribute.attr_type().iter().into_iter().flatten().collect();
+            let text = attribute.as_str()?;
+            let value = match attribute.attr_value().tag() {
+                Tag::PrintableString => DnValue::PrintableString(text.try_into()?),
+                Tag::Ia5String => DnValue::Ia5String(text.try_into()?),
+                _ => DnValue::Utf8String(text.to_owned()),
+            };
+            params.distinguished_name.push(DnType::from_oid(&oid), value);
+        }
+        let key_id = parsed.iter_extensions().find_map(|it| match it.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+            _ => None,
+        });
+        let has_key_id = key_id.is_some();
+        params.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
+        let key = KeyPair::try_from(&pem::private_key(self.key.as_bytes())?)?;
+        Ok((Issuer::new(params, key), has_key_id))
+    }
+}
