@@ -6,7 +6,7 @@ use std::path::Path;
 
 /// Renames an already synced file within its directory. *Durability*: the rename is durable on
 /// return.
-pub(crate) fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     std::fs::rename(from, to)?;
     let synced = File::open(to.with_file_name(".")).and_then(|directory| directory.sync_all());
     match synced.as_ref().map_err(io::Error::kind) {

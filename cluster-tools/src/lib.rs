@@ -10,7 +10,7 @@
 pub mod bench;
 pub mod catalogue;
 pub mod ctl;
-mod durable;
+pub mod durable;
 mod endpoints;
 mod error;
 pub mod manual;

@@ -47,7 +47,7 @@ fn print_record(record: &InspectedRecord) -> Result<(), ToolError> {
 }
 
 fn print_summary(report: &LogReport) -> Result<(), ToolError> {
-    let LogReport { records, entries, purged, committed, torn } = report;
+    let LogReport { records, entries, purged, committed, torn, .. } = report;
     let index = |position: &Option<raft::log::LogPosition>| {
         position.map_or("none".to_owned(), |position| position.index.to_string())
     };

@@ -11,6 +11,7 @@ mod file;
 mod folder;
 mod log;
 mod print;
+mod refound;
 mod replay;
 mod restore;
 mod source;
@@ -30,6 +31,7 @@ use store::engine::Engine;
 use self::folder::DataDir;
 pub use self::folder::reject_unfinished_restore;
 use self::print::Format;
+pub use self::refound::Refounding;
 pub use self::take_over::{TakeOver, TakenOver, take_over};
 use crate::{CalledAs, ToolError};
 

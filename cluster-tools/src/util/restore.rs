@@ -199,7 +199,7 @@ impl Bump {
     pub(super) const NONE: Self = Self { bump_revision: 0, mark_compacted: false };
 }
 
-fn imported_head(contents: &Contents) -> ImportedHead {
+pub(super) fn imported_head(contents: &Contents) -> ImportedHead {
     ImportedHead {
         compacted: contents.compacted().map(Revision),
         finished: contents.finished_compaction.map(Revision),
@@ -208,7 +208,7 @@ fn imported_head(contents: &Contents) -> ImportedHead {
     }
 }
 
-fn import_leases_alarms_and_auth(
+pub(super) fn import_leases_alarms_and_auth(
     import: &mut Import,
     contents: &Contents,
 ) -> Result<(), StorageError> {

@@ -68,6 +68,11 @@ impl Consensus {
         DiskWaits { log_sync: age(self.core.log.unsynced_since()), apply: age(apply) }
     }
 
+    /// Returns the ID of the newest entry in this member's log, committed or not.
+    pub fn last_log_id(&self) -> store::LogId {
+        self.core.log.last_log_id()
+    }
+
     /// Returns this member's current Raft metrics.
     pub fn metrics(&self) -> RaftMetrics {
         let core = &self.core;

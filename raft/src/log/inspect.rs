@@ -13,6 +13,7 @@ use super::files::{LogFiles, RealLogFiles};
 use super::format::{Record, RecordKind, position_of};
 use super::recover::{TornTail, recover};
 use super::state::LogPosition;
+use super::storage::last_log_id;
 
 /// A description of one record in the log's files.
 #[derive(Debug, Clone)]
@@ -36,6 +37,8 @@ pub struct LogReport {
     pub records: u64,
     /// The index of the first entry and one past the last.
     pub entries: std::ops::Range<u64>,
+    /// The ID of the last entry, counted as the store does. The entry may have been purged.
+    pub last: store::LogId,
     /// The position up to which the log was purged.
     pub purged: Option<LogPosition>,
     /// The last recorded commit position.
@@ -107,6 +110,7 @@ pub fn inspect_files(
     Ok(LogReport {
         records,
         entries: state.first_index()..state.end_index(),
+        last: last_log_id(state.last()),
         purged: state.purged,
         committed: state.committed,
         torn: recovered.torn,

@@ -60,7 +60,16 @@ pub struct RunningLog {
     latency: Arc<SyncLatency>,
 }
 
+/// Converts the position of a log's last entry to the store's form, in which 0 means "none".
+pub(super) fn last_log_id(last: Option<LogPosition>) -> store::LogId {
+    last.map(|last| crate::types::to_store(&raft_log_id(last))).unwrap_or_default()
+}
+
 impl RunningLog {
+    pub(crate) fn last_log_id(&self) -> store::LogId {
+        last_log_id(self.log.ends().1)
+    }
+
     /// Writes and syncs the queued records, then closes the log. If the driver runs on a thread,
     /// blocks until it has finished.
     pub fn close(&self) {

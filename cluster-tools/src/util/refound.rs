@@ -1,0 +1,110 @@
+//! Creates the only member of a new cluster from the data of another cluster.
+//!
+//! Invariants: the cluster ID is new, so members of the former cluster cannot call the new member;
+//! the revision is raised and marked as compacted, so every client's cache is invalid; alarms are
+//! dropped, because they belong to the former members. Must not know: what the keys mean.
+
+use std::path::Path;
+
+use bbolt::etcd::HistoryChange;
+use proto::log::{Batch, Command, CommandHeader, command};
+use raft::log::RealLogFiles;
+use raft::{InitialMember, RestorePlan};
+use store::{Import, ImportedHead, Reader, ResponseMode, Revision, StorageError, Store};
+
+use super::restore::{damaged_error, import_leases_alarms_and_auth, imported_head};
+use super::{StateOpeners, folder, source};
+use crate::ToolError;
+
+/// The description of a new cluster with one member.
+#[derive(Debug)]
+pub struct Refounding<'a> {
+    /// The member's data directory, which must be missing or empty.
+    pub data_dir: &'a Path,
+    /// The member's name and peer URLs.
+    pub member: InitialMember,
+    /// The token from which the IDs are derived. No other cluster may have used it.
+    pub cluster_token: String,
+    /// The first revision, which must be above all revisions of the former cluster.
+    pub revision: Revision,
+    /// The writes that are applied to the data as the user `root`.
+    pub writes: Vec<command::Request>,
+}
+
+impl Refounding<'_> {
+    /// Creates the member from a snapshot file. *Durability*: its files are durable on return.
+    pub fn import_snapshot(self, states: StateOpeners, file: &Path) -> Result<(), ToolError> {
+        let database = source::open_snapshot(file, false)?;
+        let mut contents = bbolt::etcd::contents(&database)?;
+        contents.alarms.clear();
+        self.create(states, |import| {
+            bbolt::etcd::each_change(&database, &mut |change: HistoryChange<'_>| {
+                import.change(change.name, change.value).map_err(damaged_error)
+            })?;
+            import_leases_alarms_and_auth(import, &contents).map_err(damaged_error)?;
+            Ok(imported_head(&contents))
+        })
+    }
+
+    /// Creates the member from an open state. *Durability*: its files are durable on return.
+    pub fn import_state(self, states: StateOpeners, state: &Reader) -> Result<(), ToolError> {
+        self.create(states, |import| copy_state(state, import).map_err(damaged_error))
+    }
+
+    fn create(
+        self,
+        states: StateOpeners,
+        fill: impl FnOnce(&mut Import) -> Result<ImportedHead, ToolError>,
+    ) -> Result<(), ToolError> {
+        let plan = RestorePlan {
+            name: self.member.name.clone(),
+            cluster_token: self.cluster_token,
+            initial_cluster: vec![self.member],
+            seed: rand::random(),
+        };
+        let restored = raft::build_restored_state(&plan)
+            .map_err(|error| ToolError::Usage(error.to_string()))?;
+        let locked = folder::create(self.data_dir, None)?;
+        let engine = (states.write)(&locked.state()).map_err(damaged_error)?;
+        let import = Import::new(engine, restored.applied, restored.membership.clone());
+        let mut import = import.map_err(damaged_error)?;
+        let head = ImportedHead { compacted: Some(self.revision), ..fill(&mut import)? };
+        let store = import.finish(head).map_err(damaged_error)?;
+        apply_as_root(store, self.writes).map_err(damaged_error)?;
+        // Order: the log is bound to the member's identity only after the state is durable.
+        raft::bind_restored(&RealLogFiles::open(&locked.log())?, &restored, plan.seed)
+            .map_err(|error| ToolError::Damaged(error.to_string()))?;
+        Ok(locked.finish()?)
+    }
+}
+
+fn copy_state(state: &Reader, import: &mut Import) -> Result<ImportedHead, StorageError> {
+    let head = state.export(&mut |name, row| import.change(name, row))?;
+    head.leases.into_iter().try_for_each(|lease| import.lease(lease))?;
+    head.auth.users().try_for_each(|user| import.user(user))?;
+    head.auth.roles().try_for_each(|role| import.role(role))?;
+    let known = |revision: Revision| (revision.0 >= 0).then_some(revision);
+    Ok(ImportedHead {
+        compacted: known(head.compacted),
+        finished: known(head.finished),
+        auth_enabled: head.auth.enabled(),
+        auth_revision: head.auth.revision(),
+    })
+}
+
+fn apply_as_root(mut store: Store, writes: Vec<command::Request>) -> Result<(), StorageError> {
+    let reader = store.reader();
+    let header = reader.auth_enabled().then(|| CommandHeader {
+        username: "root".to_owned(),
+        auth_revision: reader.auth_revision(),
+        ..CommandHeader::default()
+    });
+    let command = |write| Command { header: header.clone(), request: Some(write) };
+    let commands = writes.into_iter().map(command).collect();
+    let batch = Batch { state_machine_version: reader.state_machine_version(), commands };
+    let mut log_id = reader.applied();
+    log_id.index += 1;
+    store.apply(log_id, &batch, ResponseMode::Skip)?;
+    store.flush()?;
+    Ok(())
+}
