@@ -14,7 +14,7 @@ use crate::controllers::{
 };
 use crate::rest::{ApiState, ProcessInfo, StartupStep};
 
-/// The interval and the timeout of the store's health probe.
+/// The default interval and the timeout of the store's health probe.
 const STORE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Takes turns with other API servers at compacting each store, and notifies the caches.
@@ -95,8 +95,13 @@ async fn complete(step: &StartupStep, ready: tokio::sync::oneshot::Receiver<()>)
 }
 
 /// Periodically probes the stores and updates their health check.
-pub(super) async fn probe_stores(registry: Arc<Registry>, step: Arc<StartupStep>) {
-    let mut pulse = tokio::time::interval(STORE_PROBE_INTERVAL);
+pub(super) async fn probe_stores(
+    registry: Arc<Registry>,
+    step: Arc<StartupStep>,
+    interval: Option<Duration>,
+) {
+    let mut pulse = tokio::time::interval(interval.unwrap_or(STORE_PROBE_INTERVAL));
+    pulse.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         pulse.tick().await;
         let probes = try_join_all(registry.stores().map(|store| store.current_revision()));

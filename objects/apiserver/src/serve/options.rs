@@ -91,6 +91,10 @@ pub struct Options {
     pub advertise: Option<IpAddr>,
     /// The port at which clients reach the server, if it differs from the listening port.
     pub advertise_port: Option<u16>,
+    /// How often the server probes its store and shows the other servers that it is alive. A server
+    /// that misses three heartbeats leaves the `kubernetes` Service, so all servers need the same
+    /// value. `None` keeps kube-apiserver's timing.
+    pub heartbeat: Option<Duration>,
     /// Additional names and addresses for the serving certificate.
     pub names: Vec<String>,
     /// The path of the administrator's kubeconfig. If it is set, the controllers' kubeconfig is
@@ -156,6 +160,7 @@ impl Options {
             allow_privileged: true,
             advertise: None,
             advertise_port: None,
+            heartbeat: None,
             names: Vec::new(),
             kubeconfig: None,
             fairness: true,

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use admission;
 use api_base::access::issuer::{Issuer, KeyFileError};
@@ -97,7 +98,7 @@ pub struct Server {
 /// unreachable, the server waits for it.
 pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server, ServeError> {
     let ranges = ServiceRanges::parse(&options.service_cidr)?;
-    let seats = inflight_limits(&options)?;
+    let (seats, heartbeat) = (inflight_limits(&options)?, options.heartbeat);
     // Order: bind the port first, so that a second server on the same port fails before it changes
     // anything.
     let (listener, address) = open_port(options.address)?;
@@ -145,9 +146,9 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
         draining: Arc::clone(&shutdown.draining),
         registry: Arc::clone(&registry),
     });
-    let store = background::probe_stores(Arc::clone(&registry), Arc::clone(&steps.store));
+    let store = background::probe_stores(Arc::clone(&registry), steps.store.clone(), heartbeat);
     let following = join(logins, authorization.follow(Arc::clone(&registry)));
-    let assumed = cluster_assumptions(&identity, ranges, options.advertise, public);
+    let assumed = cluster_assumptions(&identity, ranges, options.advertise, public, heartbeat);
     let maintaining =
         bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
     let controllers = background::run_controllers(Arc::clone(&state), steps.clone());
@@ -278,8 +279,10 @@ fn cluster_assumptions(
     ranges: ServiceRanges,
     advertise: Option<IpAddr>,
     address: SocketAddr,
+    heartbeat: Option<Duration>,
 ) -> ClusterAssumptions {
     ClusterAssumptions {
+        heartbeat,
         service_ranges: ranges,
         port: address.port(),
         published: published_ip(

@@ -7,6 +7,7 @@
 //! Invariant: the address of a crashed server expires, and a server that stops removes its own
 //! address.
 
+use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,57 @@ const KEYS: &str = "/masterleases/";
 ///
 /// *Source*: `DefaultEndpointReconcilerTTL`.
 const LEASE_TTL: Duration = Duration::from_secs(15);
+const MISSED_HEARTBEATS_MAX: u32 = 3;
+const ALL_KEYS: PageRequest<'_> =
+    PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
+
+/// For the key of each server, its last revision and the heartbeats that it has missed since then.
+type HeartbeatCounts = HashMap<String, (Revision, u32)>;
+
+/// Announces this server at every interval, and removes servers that have stopped doing so.
+///
+/// Only the rounds in which this server reaches the store are counted, so a pause of the store
+/// removes no server. A short TTL would lack this property, and restarts after every election.
+pub(super) async fn send_heartbeats(
+    registry: &Registry,
+    ip: IpAddr,
+    port: u16,
+    interval: Duration,
+) {
+    let mut counts = HeartbeatCounts::new();
+    loop {
+        let round = async {
+            remove_silent_servers(registry, &mut counts).await?;
+            announce(registry, ip, port).await
+        };
+        match round.await {
+            // A conflict means that another server has just updated the endpoints.
+            Err(status) if status.reason != Reason::Conflict => {
+                tracing::debug!(error = status.message, "failed to send a heartbeat");
+                counts.clear();
+            }
+            _ => {}
+        }
+        tokio::time::sleep(interval).await;
+    }
+}
+
+async fn remove_silent_servers(
+    registry: &Registry,
+    counts: &mut HeartbeatCounts,
+) -> Result<(), Status> {
+    let (storage, previous) = (registry.store_for(KEYS), std::mem::take(counts));
+    for server in storage.page(ALL_KEYS).await.map_err(failed)?.items {
+        let (key, revision) = (server.key, server.revision);
+        let missed = previous.get(&key).filter(|it| it.0 == revision).map_or(0, |it| it.1 + 1);
+        if missed >= MISSED_HEARTBEATS_MAX {
+            tracing::info!(key, "removing a silent API server from the kubernetes Service");
+            storage.delete_if(&key, revision).await.map_err(failed)?;
+        }
+        counts.insert(key, (revision, missed));
+    }
+    Ok(())
+}
 
 /// Renews the key of the server at this address, and updates the endpoints to list all live
 /// servers.
@@ -62,8 +114,7 @@ async fn reconcile_endpoints(
     family: IpFamily,
     port: u16,
 ) -> Result<(), Status> {
-    let page = PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
-    let living = registry.store_for(KEYS).page(page).await.map_err(failed)?;
+    let living = registry.store_for(KEYS).page(ALL_KEYS).await.map_err(failed)?;
     // List the addresses in key order, as kube-apiserver does.
     let mut ips: Vec<&str> =
         living.items.iter().filter_map(|it| it.key.strip_prefix(KEYS)).collect();

@@ -44,6 +44,7 @@ pub(crate) struct ClusterAssumptions {
     pub(crate) port: u16,
     /// The address at which other machines reach this server; `None` if they cannot.
     pub(crate) published: Option<IpAddr>,
+    pub(crate) heartbeat: Option<Duration>,
     pub(crate) client_cas: ClientCaFiles,
     pub(crate) request_headers: Option<RequestHeaders>,
 }
@@ -74,7 +75,14 @@ pub(crate) async fn maintain(
             tokio::time::sleep(pause).await;
         }
     };
-    let _: Option<()> = shutdown.run_until_cancelled(ensure).await;
+    let heartbeats = async {
+        if let Some((ip, interval)) = assumed.published.zip(assumed.heartbeat) {
+            step.wait_done().await;
+            endpoints::send_heartbeats(&registry, ip, assumed.port, interval).await;
+        }
+    };
+    let _: Option<((), ())> =
+        shutdown.run_until_cancelled(futures::future::join(ensure, heartbeats)).await;
     let Some(ip) = assumed.published else { return };
     let withdraw = endpoints::withdraw(&registry, ip, assumed.port);
     match tokio::time::timeout(WITHDRAW_TIMEOUT, withdraw).await {
