@@ -45,7 +45,7 @@ pub struct CertificateRequest {
     /// The whole subject, from which the signer takes the attributes that name no user or group.
     pub(crate) subject: Subject,
     /// The public key, as a SubjectPublicKeyInfo.
-    pub(crate) key: Vec<u8>,
+    pub key: Vec<u8>,
 }
 
 impl CertificateRequest {
