@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{BoxStream, Stream, StreamExt as _};
@@ -16,17 +17,22 @@ use parking_lot::Mutex;
 use proto::peer;
 use raft::{Lane, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, PeerUrl, Transport};
 use services::peer::peer_client::PeerClient;
+use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::connect::{self, Address, PeerDialer};
 use crate::limits;
 use crate::status::from_status;
 
+/// The shortest time between two checks of a lane for new certificates.
+const TLS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The peer transport that uses gRPC over HTTP/2.
 #[derive(Default)]
 pub struct TonicTransport {
     peers: Mutex<HashMap<Key, Arc<PeerLane>>>,
     dialer: PeerDialer,
+    follows_certificates: bool,
 }
 
 type Key = (u64, Vec<String>, Lane);
@@ -41,6 +47,13 @@ impl TonicTransport {
     pub fn with_dialer(dialer: PeerDialer) -> Self {
         Self { dialer, ..Self::default() }
     }
+
+    /// Sets whether calls use a new connection after the certificates have changed. This is needed
+    /// if peers close the connections of an expired certificate.
+    #[must_use]
+    pub fn following_certificates(self, follows_certificates: bool) -> Self {
+        Self { follows_certificates, ..self }
+    }
 }
 
 impl Transport for TonicTransport {
@@ -50,7 +63,7 @@ impl Transport for TonicTransport {
         let mut peers = self.peers.lock();
         let peer = peers
             .entry(key)
-            .or_insert_with(|| Arc::new(PeerLane::new(&address.peer_urls, lane, &self.dialer)));
+            .or_insert_with(|| Arc::new(PeerLane::new(&address.peer_urls, lane, self)));
         Arc::clone(peer) as Arc<dyn PeerHandler>
     }
 
@@ -61,13 +74,50 @@ impl Transport for TonicTransport {
 
 /// The gRPC client for one peer on one lane.
 struct PeerLane {
+    addresses: Arc<[Address]>,
+    lane: Lane,
+    dialer: PeerDialer,
+    /// The runtime that drives the lane's connections.
+    runtime: tokio::runtime::Handle,
+    channel: Mutex<LaneChannel>,
+}
+
+struct LaneChannel {
     client: PeerClient<Channel>,
+    /// If the lane follows certificates: those of `client`, and when they were last checked.
+    tls: Option<(Arc<rustls::ClientConfig>, Instant)>,
 }
 
 impl PeerLane {
-    fn new(peer_urls: &[String], lane: Lane, dialer: &PeerDialer) -> Self {
+    fn new(peer_urls: &[String], lane: Lane, transport: &TonicTransport) -> Self {
         let addresses: Arc<[Address]> =
             peer_urls.iter().filter_map(|url| connect::address_of(url)).collect();
+        let dialer = transport.dialer.clone();
+        let tls = dialer.tls.as_ref().filter(|_| transport.follows_certificates);
+        let channel = Mutex::new(LaneChannel {
+            client: Self::open(Arc::clone(&addresses), lane, &dialer),
+            tls: tls.map(|load| (load(), Instant::now())),
+        });
+        Self { addresses, lane, dialer, runtime: tokio::runtime::Handle::current(), channel }
+    }
+
+    /// Returns the client for a new call. Calls in flight finish on a connection that is replaced.
+    fn client(&self) -> PeerClient<Channel> {
+        let LaneChannel { client, tls } = &mut *self.channel.lock();
+        if let (Some((used, checked_at)), Some(load)) = (tls, &self.dialer.tls)
+            && checked_at.elapsed() >= TLS_CHECK_INTERVAL
+        {
+            let current = load();
+            if !Arc::ptr_eq(used, &current) {
+                let _runtime = self.runtime.enter();
+                *client = Self::open(Arc::clone(&self.addresses), self.lane, &self.dialer);
+            }
+            (*used, *checked_at) = (current, Instant::now());
+        }
+        client.clone()
+    }
+
+    fn open(addresses: Arc<[Address]>, lane: Lane, dialer: &PeerDialer) -> PeerClient<Channel> {
         let ping_timeout = match lane {
             Lane::Heartbeat => limits::PING_TIMEOUT,
             Lane::Log | Lane::Snapshot | Lane::Requests => limits::BULK_PING_TIMEOUT,
@@ -87,10 +137,9 @@ impl PeerLane {
         let connector = tower::service_fn(move |_: http::Uri| {
             connect::connect(addresses.clone(), dialer.clone())
         });
-        let client = PeerClient::new(endpoint.connect_with_connector_lazy(connector))
+        PeerClient::new(endpoint.connect_with_connector_lazy(connector))
             .max_decoding_message_size(limits::MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(limits::MESSAGE_BYTES_MAX);
-        Self { client }
+            .max_encoding_message_size(limits::MESSAGE_BYTES_MAX)
     }
 }
 
@@ -112,7 +161,7 @@ macro_rules! call {
             &self,
             request: peer::$request,
         ) -> PeerFuture<'_, peer::$response> {
-            let mut client = self.client.clone();
+            let mut client = self.client();
             async move {
                 let response = client.$name(request).await;
                 response.map(tonic::Response::into_inner).map_err(|status| from_status(&status))
@@ -138,7 +187,7 @@ impl PeerHandler for PeerLane {
         &self,
         requests: BoxStream<'static, peer::AppendRequest>,
     ) -> PeerFuture<'_, PeerResponseStream<peer::AppendResponse>> {
-        let mut client = self.client.clone();
+        let mut client = self.client();
         async move {
             let response =
                 client.append(Messages(requests)).await.map_err(|status| from_status(&status))?;
@@ -152,7 +201,7 @@ impl PeerHandler for PeerLane {
         &self,
         chunks: BoxStream<'static, peer::SnapshotChunk>,
     ) -> PeerFuture<'_, peer::SnapshotResponse> {
-        let mut client = self.client.clone();
+        let mut client = self.client();
         async move {
             let response = client.snapshot(Messages(chunks)).await;
             response.map(tonic::Response::into_inner).map_err(|status| from_status(&status))

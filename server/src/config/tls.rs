@@ -83,6 +83,9 @@ pub struct TlsSettings {
     pub cipher_suites: Vec<String>,
     /// The validity of a generated self-signed certificate, in years.
     pub self_signed_years: u64,
+    /// Whether a connection is closed once its client certificate would no longer be accepted. No
+    /// flag sets this; `engram cluster` does.
+    pub rechecks_connections: bool,
 }
 
 /// The supported TLS 1.2 cipher suites, all with forward secrecy and authenticated encryption.
@@ -137,6 +140,7 @@ impl TlsSettings {
             version_max,
             cipher_suites,
             self_signed_years: values.number("self-signed-cert-validity"),
+            rechecks_connections: false,
         };
         let auto = settings.clients.auto || settings.peers.auto;
         if auto && !(1..=100).contains(&settings.self_signed_years) {

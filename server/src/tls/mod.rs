@@ -11,6 +11,7 @@ mod client;
 mod expiry;
 mod files;
 mod handshake;
+mod recheck;
 mod revoked;
 mod self_signed;
 mod side;
@@ -24,6 +25,7 @@ pub use certificate::PeerCertificate;
 pub(crate) use client::client_config;
 pub(crate) use expiry::Expiry;
 pub(crate) use handshake::{RejectionReason, accept, close_after_alert};
+pub(crate) use recheck::CertificateRecheck;
 pub use side::TlsSide;
 
 use crate::config::{Endpoint, TlsFiles, TlsSettings};

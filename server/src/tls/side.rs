@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use credentials::certificate::validity;
-use credentials::{ServerTrust, TrustedCertificates};
+use credentials::{Purpose, ServerTrust, TrustedCertificates};
 use parking_lot::Mutex;
 use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
@@ -29,6 +30,7 @@ pub struct TlsSide {
     /// Whether the certificate is self-signed. In that case no CA vouches for it or for a peer's
     /// certificate.
     self_signed: bool,
+    pub(super) rechecks_connections: bool,
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     watched: Vec<PathBuf>,
@@ -49,6 +51,7 @@ struct Configs {
     accepting: Arc<ServerConfig>,
     dialling: Arc<ClientConfig>,
     expiries: Arc<[Expiry]>,
+    roots: TrustedCertificates,
 }
 
 impl TlsSide {
@@ -68,7 +71,16 @@ impl TlsSide {
             files::warn_if_world_readable(key);
         }
         let loaded = Mutex::new(LoadedConfigs { stamps, configs });
-        Ok(TlsSide { files, self_signed, provider, versions, watched, revoked, loaded })
+        Ok(TlsSide {
+            files,
+            self_signed,
+            rechecks_connections: settings.rechecks_connections,
+            provider,
+            versions,
+            watched,
+            revoked,
+            loaded,
+        })
     }
 
     /// Returns the current configuration for incoming connections.
@@ -84,6 +96,13 @@ impl TlsSide {
     /// Returns the expiries of the certificates in use.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         self.current().expiries.to_vec()
+    }
+
+    /// Returns whether a client's chain leads to a CA that is trusted now.
+    pub(super) fn trusts_client(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let Some((leaf, issuers)) = chain.split_first() else { return false };
+        let now = UnixTime::since_unix_epoch(crate::clock::since_1970());
+        self.current().roots.verify(leaf, issuers, Purpose::Client, now).is_ok()
     }
 
     /// Whether a client's address must appear in its certificate.
@@ -201,6 +220,7 @@ fn build_configs(
         expiries: expiries.into_iter().flatten().collect(),
         accepting: Arc::new(parts.accepting(own, files.requires_client_certificate())?),
         dialling: Arc::new(parts.dialling(client_cert, self_signed)?),
+        roots: parts.roots,
     })
 }
 

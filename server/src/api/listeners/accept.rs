@@ -187,7 +187,7 @@ impl Acceptor {
                     Err(_) => return self.log_rejection(remote, timed_out()),
                 };
                 let by = Instant::now() + FIRST_REQUEST_TIMEOUT;
-                Connection::secure(stream, certificate, by, slot)
+                Connection::secure(stream, side, certificate, by, slot)
             }
             _ => {
                 let by = Instant::now() + FIRST_REQUEST_TIMEOUT;

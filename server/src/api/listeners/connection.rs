@@ -15,7 +15,7 @@ use tonic::transport::server::Connected;
 use super::buffered_socket::BufferedSocket;
 use super::drain::OutputBacklog;
 use crate::api::connection_info::ConnectionInfo;
-use crate::tls::PeerCertificate;
+use crate::tls::{CertificateRecheck, PeerCertificate, TlsSide};
 
 impl ConnectionInfo {
     fn from_socket(socket: &BufferedSocket) -> Self {
@@ -35,6 +35,7 @@ pub struct Connection {
     /// The amount sent since this connection last yielded to other tasks. *Units*: bytes.
     sent_in_turn: usize,
     output: OutputBacklog,
+    recheck: Option<CertificateRecheck>,
     /// The connection's slot in the listener's connection limit, released when the connection is
     /// dropped.
     _slot: OwnedSemaphorePermit,
@@ -75,13 +76,15 @@ impl Connection {
     /// deadline.
     pub(super) fn secure(
         stream: TlsStream<BufferedSocket>,
+        side: &Arc<TlsSide>,
         certificate: Option<Arc<PeerCertificate>>,
         deadline: Instant,
         slot: OwnedSemaphorePermit,
     ) -> Self {
         let info = ConnectionInfo::from_socket(stream.get_ref().0);
         let info = ConnectionInfo { secure: true, certificate, ..info };
-        Self::new(ConnectionIo::Secure(Box::new(stream)), info, deadline, slot)
+        let recheck = CertificateRecheck::new(side, stream.get_ref().1.peer_certificates());
+        Self { recheck, ..Self::new(ConnectionIo::Secure(Box::new(stream)), info, deadline, slot) }
     }
 
     fn new(
@@ -98,7 +101,19 @@ impl Connection {
             waiting,
             sent_in_turn: 0,
             output: OutputBacklog::new(),
+            recheck: None,
             _slot: slot,
+        }
+    }
+
+    /// Returns a future that resolves shortly before the client's certificate ends the connection.
+    pub(super) fn certificate_ending(&self) -> impl Future<Output = ()> + use<> {
+        let ending = self.recheck.as_ref().map(CertificateRecheck::ending);
+        async move {
+            match ending {
+                Some(ending) => ending.await,
+                None => std::future::pending().await,
+            }
         }
     }
 
@@ -166,6 +181,9 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.recheck.as_mut().is_some_and(|recheck| recheck.has_ended(context)) {
+            return Poll::Ready(Err(io::Error::other("the client certificate is no longer valid")));
+        }
         let before = buffer.filled().len();
         let read = either!(self, stream => Pin::new(stream).poll_read(context, buffer));
         if read.is_pending() && self.is_late(context) {

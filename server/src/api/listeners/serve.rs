@@ -169,8 +169,14 @@ async fn serve_connection(
     ping_interval_min: Option<Duration>,
     handler: impl Fn(http::Request<Body>) -> (DispatchFuture, RunningCalls),
 ) -> io::Result<()> {
+    let certificate_ending = connection.certificate_ending();
     let (connection, protocol) = protocol::detect(connection).await?;
-    let drain = wait_for_stop(member);
+    let drain = async {
+        tokio::select! {
+            () = wait_for_stop(member) => {}
+            () = certificate_ending => {}
+        }
+    };
     // The futures are boxed, so that a connection pays only for its own protocol.
     match protocol {
         Protocol::Http1 => {
