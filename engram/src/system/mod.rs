@@ -4,4 +4,5 @@ pub(crate) mod dns;
 pub(crate) mod file_limit;
 pub(crate) mod machine;
 pub(crate) mod notify;
+pub(crate) mod service;
 pub(crate) mod signals;

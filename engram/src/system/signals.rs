@@ -4,6 +4,7 @@
 //! either; `SIGHUP` stops it only if that signal was not ignored at startup, for example by
 //! `nohup`.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -27,11 +28,14 @@ const IGNORED_SIGNALS: [Number; 8] = [
 /// Ctrl-C is deliberate.
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
+static IS_RESTARTING: AtomicBool = AtomicBool::new(false);
+
 /// The listeners for the shutdown signals SIGINT, SIGTERM and SIGHUP.
 pub(crate) struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
     hang_up: Option<Signal>,
+    quit: Option<Signal>,
     first: Option<Instant>,
 }
 
@@ -50,22 +54,27 @@ impl ShutdownSignals {
                 true => None,
                 false => Some(signal(SignalKind::hangup())?),
             },
+            quit: None,
             first: None,
         })
     }
 
+    /// Installs the handlers of a process that may run a node. They include SIGQUIT, which the
+    /// packaged units send for a restart.
+    pub(crate) fn with_restart() -> std::io::Result<Self> {
+        Ok(Self { quit: Some(signal(SignalKind::quit())?), ..Self::new()? })
+    }
+
     /// Waits for the next shutdown signal, and returns Go's name for it.
     pub(crate) async fn next(&mut self) -> &'static str {
-        let hang_up = async {
-            match &mut self.hang_up {
-                Some(hang_up) => hang_up.recv().await,
-                None => std::future::pending().await,
-            }
-        };
         let name = tokio::select! {
             _ = self.interrupt.recv() => INTERRUPT,
             _ = self.terminate.recv() => "terminated",
-            _ = hang_up => "hangup",
+            _ = receive(self.hang_up.as_mut()) => "hangup",
+            _ = receive(self.quit.as_mut()) => {
+                IS_RESTARTING.store(true, Ordering::SeqCst);
+                "quit"
+            }
         };
         self.first.get_or_insert_with(Instant::now);
         name
@@ -101,6 +110,18 @@ impl ShutdownSignals {
 }
 
 const INTERRUPT: &str = "interrupt";
+
+/// Returns whether this process is stopping in order to be started again.
+pub(crate) fn is_restarting() -> bool {
+    IS_RESTARTING.load(Ordering::SeqCst)
+}
+
+async fn receive(signal: Option<&mut Signal>) -> Option<()> {
+    match signal {
+        Some(signal) => signal.recv().await,
+        None => std::future::pending().await,
+    }
+}
 
 /// Returns whether this process was started with the signal ignored.
 fn is_ignored(number: Number) -> bool {
