@@ -1,5 +1,5 @@
-//! The configuration of each supervised program. Each function writes the program's file and
-//! returns its command line.
+//! The configuration of the kubelet, kube-proxy and CoreDNS. Each function writes the program's
+//! file and returns its command line.
 
 use std::fs;
 use std::path::Path;
@@ -7,50 +7,13 @@ use std::path::Path;
 use anyhow::Result;
 use serde_json::json;
 
-use super::containers::{PAUSE_IMAGE, SOCKET};
+use super::containers::SOCKET;
 use super::enrolment::KUBECONFIG;
-use super::host::{NodeHost, RUN_FOLDER};
-use super::network::{CNI_FOLDER, DNS_ADDRESS};
-use super::programs;
+use super::host::NodeHost;
+use super::kubelet_folder;
+use super::network::DNS_ADDRESS;
 
 const DOMAIN: &str = "cluster.local";
-/// The file system type that `statfs` reports for overlayfs (`OVERLAYFS_SUPER_MAGIC`).
-const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
-
-/// Returns the containerd snapshotter for storing image layers. Overlay mounts cannot be nested, so
-/// on overlayfs the layers are copied instead.
-pub(super) fn snapshotter(data_dir: &str) -> &'static str {
-    match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAYFS_MAGIC) {
-        true => "native",
-        false => "overlayfs",
-    }
-}
-
-pub(super) fn containerd(host: &NodeHost) -> Result<Vec<String>> {
-    let text = format!(
-        r#"version = 2
-root = "{root}"
-state = "{RUN_FOLDER}/containerd"
-disabled_plugins = ["io.containerd.internal.v1.opt", "io.containerd.snapshotter.v1.aufs"]
-grpc = {{ address = "{SOCKET}" }}
-
-[plugins."io.containerd.grpc.v1.cri"]
-sandbox_image = "{PAUSE_IMAGE}"
-restrict_oom_score_adj = true
-# The defaults since containerd 2.0: in its own network, a pod needs no root for port 80 or ping.
-enable_unprivileged_ports = true
-enable_unprivileged_icmp = true
-netns_mounts_under_state_dir = true
-containerd = {{ snapshotter = "{snapshotter}" }}
-cni = {{ bin_dir = "{plugins}", conf_dir = "{CNI_FOLDER}" }}
-registry = {{ config_path = "/etc/containerd/certs.d" }}
-"#,
-        root = host.path("containerd"),
-        snapshotter = snapshotter(&host.data_dir),
-        plugins = programs::network_plugins().unwrap_or_default(),
-    );
-    Ok(vec!["containerd".to_owned(), format!("--config={}", host.write("containerd.toml", &text)?)])
-}
 
 pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
     // With systemd-resolved, /etc/resolv.conf names a loopback address, which pods cannot reach.
@@ -63,7 +26,7 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
         "rotateCertificates": true, "serverTLSBootstrap": true,
         "containerRuntimeEndpoint": format!("unix://{SOCKET}"),
         "clusterDNS": [DNS_ADDRESS], "clusterDomain": DOMAIN, "resolvConf": resolver,
-        "cgroupDriver": "cgroupfs", "failCgroupV1": false, "failSwapOn": false,
+        "cgroupDriver": host.cgroup_driver.name(), "failCgroupV1": false, "failSwapOn": false,
         "hairpinMode": "hairpin-veth",
         "volumePluginDir": host.path("volume-plugins"),
         // An image loaded from an archive cannot be pulled again, so images are kept until the disk
@@ -81,7 +44,7 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
         format!("--bootstrap-kubeconfig={}", host.path("bootstrap.kubeconfig")),
         format!("--kubeconfig={}", host.path("kubelet.kubeconfig")),
         format!("--cert-dir={}", host.path("pki")),
-        format!("--root-dir={}", host.path("kubelet")),
+        format!("--root-dir={}", kubelet_folder::path(host)),
         format!("--hostname-override={}", host.name),
         format!("--node-ip={}", host.address),
     ];

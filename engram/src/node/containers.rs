@@ -10,10 +10,11 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::net::UnixStream;
 
-use super::configuration::snapshotter;
 use super::host::{NodeHost, OWNER_FILE, RUN_FOLDER, write_private};
 use super::programs;
+use super::runtime::snapshotter;
 use super::supervisor::send_signal;
+use super::versions::Version;
 use crate::help;
 
 pub(super) const SOCKET: &str = "/run/engram/containerd.sock";
@@ -66,7 +67,13 @@ pub(super) async fn load_images(archives: &[PathBuf], wanted: Option<&Path>) -> 
 }
 
 async fn import(archive: &str, data_dir: &str) -> Result<String> {
-    ctr(&["images", "import", "--snapshotter", snapshotter(data_dir), archive]).await
+    let mut args = vec!["images", "import", "--snapshotter", snapshotter(data_dir)];
+    // Compat: ctr 2 would use the transfer service, which cannot unpack for the native snapshotter.
+    if Version::query("ctr").await.is_none_or(|version| version >= Version(2, 0)) {
+        args.push("--local");
+    }
+    args.push(archive);
+    ctr(&args).await
 }
 
 /// Builds the pause image if it is missing, from the machine's statically linked catatonit, so that

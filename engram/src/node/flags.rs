@@ -31,7 +31,8 @@ pub(crate) struct NodeCommand {
     /// node
     #[arg(long, value_name = "CIDR", requires = "kubeconfig", value_parser = parse_pod_range)]
     pub(super) pod_range: Option<IpRange>,
-    /// The directory in which certificates, images and volumes are stored
+    /// The directory in which certificates, images and volumes are stored; with this flag, the node
+    /// never runs as engram-node.service
     #[arg(long, default_value = "engram-node", value_name = "DIR")]
     pub(super) data_dir: PathBuf,
     #[command(flatten)]
@@ -83,6 +84,15 @@ pub(crate) struct HostFlags {
 }
 
 impl HostFlags {
+    /// Returns the last value that the user gave for a flag of the kubelet.
+    pub(super) fn find_kubelet_arg(&self, name: &str) -> Option<&str> {
+        let args = &self.kubelet_arg;
+        args.iter().enumerate().rev().find_map(|(at, arg)| match arg.strip_prefix(name)? {
+            "" => args.get(at + 1).map(String::as_str),
+            rest => rest.strip_prefix('='),
+        })
+    }
+
     pub(super) fn uses_ipvs(&self) -> bool {
         self.proxy_mode.as_deref() == Some("ipvs")
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 
+use super::cgroups::CgroupDriver;
 use super::flags::{self, HostFlags};
 use super::programs;
 use crate::system::machine;
@@ -30,6 +31,7 @@ pub(crate) struct NodeHost {
     /// The absolute path of the data directory, with symbolic links resolved.
     pub(super) data_dir: String,
     pub(super) flags: HostFlags,
+    pub(super) cgroup_driver: CgroupDriver,
     _lock: File,
 }
 
@@ -46,7 +48,8 @@ impl NodeHost {
         }
         let data_dir = checked_data_dir(data_dir)?;
         let name = resolve_name(&data_dir, flags.node_name.as_deref())?;
-        let host = Self { name, address, data_dir, flags, _lock: lock };
+        let cgroup_driver = CgroupDriver::choose(&data_dir, &flags);
+        let host = Self { name, address, data_dir, flags, cgroup_driver, _lock: lock };
         create_private_directory(Path::new(&host.path("logs")))?;
         Ok(host)
     }

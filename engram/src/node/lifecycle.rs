@@ -19,8 +19,9 @@ use super::agent::{NodeAgent, last_ready_time};
 use super::enrolment::{CLIENT_CERTIFICATE, Enrolment, SERVING_CERTIFICATE};
 use super::host::{NodeHost, OWNER_FILE, write_private};
 use super::supervisor::Supervisor;
-use super::{configuration, containers, firewall, mounts, network};
+use super::{configuration, containers, firewall, kubelet_folder, mounts, network};
 use crate::help;
+use crate::system::{service, signals};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which a starting node reports what it is waiting for.
@@ -50,8 +51,8 @@ impl NodeTask {
         }
     }
 
-    /// Stops the node and its pods. *Errors*: the reason why the node did not start, or why its
-    /// cleanup failed.
+    /// Stops the node, and also its pods unless the process is restarting. *Errors*: the reason why
+    /// the node did not start, or why its cleanup failed.
     pub(crate) async fn stop(&mut self) -> Result<()> {
         self.shutdown.cancel();
         let Some(task) = &mut self.task else { return Ok(()) };
@@ -86,6 +87,12 @@ async fn run(
     let outcome = shutdown.run_until_cancelled(Box::pin(running)).await.unwrap_or(Ok(()));
     let has_containers = had_containers || !clients.is_empty();
     clients.stop().await;
+    // The next process adopts the containers. systemd also repeats a start that has failed.
+    let is_retried = outcome.is_err() && had_containers && service::is_service_process();
+    if signals::is_restarting() || is_retried {
+        runtime.stop().await;
+        return outcome;
+    }
     let mut cleared = if has_containers { containers::stop_all().await } else { Ok(()) };
     runtime.stop().await;
     if cleared.is_ok() {
@@ -101,8 +108,9 @@ async fn start<'a>(
 ) -> Result<NodeAgent<'a>> {
     let mut progress = StartProgress { host, last_report: Instant::now() };
     write_private(OWNER_FILE, &host.data_dir)?;
+    kubelet_folder::mount(host).await?;
     network::prepare().await?;
-    runtime.start(host, configuration::containerd(host)?);
+    runtime.start(host, super::runtime::configure(host).await?);
     while !containers::is_listening().await {
         progress.wait_for("containerd").await;
     }

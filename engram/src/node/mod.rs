@@ -2,22 +2,27 @@
 //! kube-proxy and CoreDNS, and maintains the pod network.
 //!
 //! Invariants: a machine runs at most one node; nothing on the machine is changed before all checks
-//! have passed; a stopped node leaves behind no process, mount, route or rule. Must not know: which
-//! control plane it joins.
+//! have passed; a stopped node leaves behind no process, mount, route or rule, unless it is being
+//! restarted. Must not know: which control plane it joins.
 
 mod agent;
+mod cgroups;
 mod configuration;
 mod containers;
 mod enrolment;
 mod firewall;
 mod flags;
 mod host;
+mod kubelet_folder;
 mod lifecycle;
 mod mounts;
 mod network;
 mod programs;
 mod routes;
+mod runtime;
 mod supervisor;
+mod unit;
+mod versions;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -43,9 +48,13 @@ pub(crate) use mounts::ensure_unmounted;
 /// Runs a node until Ctrl-C, or runs one of the subcommands.
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let name = OsString::from("engram node");
-    let command = NodeCommand::parse_from(std::iter::once(name).chain(args));
+    let args: Vec<OsString> = args.collect();
+    let command = NodeCommand::parse_from(std::iter::once(name).chain(args.clone()));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match runtime.context("cannot start").and_then(|runtime| runtime.block_on(execute(command))) {
+    match runtime
+        .context("cannot start")
+        .and_then(|runtime| runtime.block_on(execute(command, &args)))
+    {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             help::print_error(&format!("{error:#}"));
@@ -54,8 +63,9 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     }
 }
 
-async fn execute(command: NodeCommand) -> Result<()> {
+async fn execute(command: NodeCommand, args: &[OsString]) -> Result<()> {
     let output = match &command.action {
+        None if unit::is_wanted(&command, args) => unit::join(command, args).await?,
         None => return serve(command).await,
         Some(NodeAction::Token { kubeconfig, ttl }) => {
             format!("{}\n", ClusterAdmin::open(kubeconfig).await?.invite(*ttl).await?)
@@ -86,7 +96,7 @@ async fn serve(command: NodeCommand) -> Result<()> {
     };
     let host = Arc::new(NodeHost::claim(&command.data_dir, command.host)?);
     logging::start("info", LogFormat::Json, &[host.path("logs/engram.log")])?;
-    let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
+    let mut signals = ShutdownSignals::with_restart().context("cannot listen for signals")?;
     let mut node = NodeTask::start(Arc::clone(&host), enrolment);
     if signals.run_until_signal(node.ready()).await?.is_some() {
         help::print_stdout(&format!(

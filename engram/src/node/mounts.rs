@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 
 use super::host::{NodeHost, RUN_FOLDER};
-use super::programs;
+use super::{kubelet_folder, programs};
 
 /// Unmounts the volumes and namespaces of pods, and removes the runtime files and cgroups of their
 /// containers.
 pub(super) async fn clear(host: &NodeHost) -> Result<()> {
+    kubelet_folder::unmount(host).await?;
     for folder in [host.path("kubelet"), RUN_FOLDER.to_owned()] {
         for point in mounts_below(Path::new(&folder))?.iter().rev() {
             // Errors are ignored, because one unmount may have removed another mount too. The
@@ -22,10 +23,7 @@ pub(super) async fn clear(host: &NodeHost) -> Result<()> {
     for path in entries(Path::new(RUN_FOLDER)).iter().filter(|it| !it.ends_with("node.pid")) {
         if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }?;
     }
-    let root = PathBuf::from("/sys/fs/cgroup");
-    for hierarchy in entries(&root).iter().chain([&root]) {
-        remove_cgroup(&hierarchy.join("kubepods"));
-    }
+    host.cgroup_driver.remove_pod_cgroups().await;
     Ok(())
 }
 
@@ -51,12 +49,7 @@ fn mounts_below(folder: &Path) -> Result<Vec<String>> {
     Ok(String::from_utf8_lossy(&table).lines().filter_map(point).collect())
 }
 
-fn entries(folder: &Path) -> Vec<PathBuf> {
+/// Lists a directory, or nothing if it cannot be read.
+pub(super) fn entries(folder: &Path) -> Vec<PathBuf> {
     fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
-}
-
-fn remove_cgroup(path: &Path) {
-    entries(path).iter().filter(|child| child.is_dir()).for_each(|child| remove_cgroup(child));
-    // The error is ignored, because the kernel does not remove a cgroup that still has processes.
-    drop(fs::remove_dir(path));
 }
