@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Packs the optimised binary into dist/, or into $ENGRAM_DIST. Called through build/ready.sh.
 #
-#   build/package.sh [tar] [deb] [image]     these formats; by default all that this system can make
+#   build/package.sh [tar] [deb] [node] [image]     these formats; by default all that this system can make
 #
 # The packed binary has no debug information; engram.debug has what a profiler or debugger needs, and is in no package.
 # For tests, ENGRAM_BIN names a binary to pack instead, with fast compression.
@@ -12,6 +12,7 @@ dist=${ENGRAM_DIST:+$(realpath -m "$ENGRAM_DIST")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/package/deb.sh
 . build/package/image.sh
+. build/package/node.sh
 
 stop() {
   printf 'package: %s\n' "$*" >&2
@@ -32,9 +33,14 @@ if [ $# = 0 ]; then
   if ! command -v dpkg-shlibdeps >/dev/null; then
     echo "package: no .deb and no image: they are made on Debian or Ubuntu, with dpkg-dev" >&2
     set -- tar
+  elif build/fetch.sh node-package; then
+    set -- "$@" node
+  else
+    [ $? = 3 ] || exit 1
+    echo "package: no engram-node package: its programs are built with Go" >&2
   fi
 fi
-for format; do declare -F "pack_$format" >/dev/null || stop "unknown format $format: use tar, deb or image"; done
+for format; do declare -F "pack_$format" >/dev/null || stop "unknown format $format: use tar, deb, node or image"; done
 [ -n "$given" ] || build/binary.sh release
 
 umask 022

@@ -8,6 +8,8 @@ system_packages() {
   case $1 in
     # The last four are for the suites.
     node) echo containerd runc containernetworking-plugins iptables conntrack iproute2 catatonit busybox-static procps curl jq ;;
+    debian-system) echo mmdebstrap ;;
+    qemu) [ "$(uname -m)" != x86_64 ] || echo qemu-system-x86 e2fsprogs ;;
     addons) echo jq openssl iptables ipset libpq5 libxml2 libreadline8 libestr0 libfastjson4 ;;
     conformance) echo bind9-dnsutils netcat-openbsd openssl jq ;;
   esac
@@ -92,6 +94,42 @@ get_kubernetes() { build_kubernetes peers/kubernetes kube-apiserver kube-control
 get_node() {
   build_kubernetes peers/node kube-proxy
   go_build "$cache/peers/bin/coredns" peers/node .
+}
+
+get_node_package() {
+  local home=$cache/node-package commands=k8s.io/kubernetes/cmd flags
+  flags="-s -X k8s.io/component-base/version.gitVersion=$(go -C peers/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)"
+  mkdir -p "$home"
+  "$root/build/package/go-licences.sh" peers/kubernetes $commands/kubelet peers/node $commands/kube-proxy peers/node . \
+    >"$home/THIRD-PARTY-LICENSES"
+  provides "$home/THIRD-PARTY-LICENSES"
+  go_build "$home/bin/kubelet" peers/kubernetes -ldflags "$flags" $commands/kubelet
+  go_build "$home/bin/kube-proxy" peers/node -ldflags "$flags" $commands/kube-proxy
+  go_build "$home/bin/coredns" peers/node -ldflags -s -buildvcs=false .
+}
+
+get_containerd_2() {
+  # containerd's own packages compile faster without optimisation.
+  go -C peers/containerd build -trimpath -ldflags=-s -gcflags='github.com/containerd/containerd/v2/...=-N -l -dwarf=false' \
+    -o "$cache/containerd-2/" tool
+  provides "$cache"/containerd-2/{containerd,containerd-shim-runc-v2,ctr}
+}
+
+get_debian_system() {
+  local home=$cache/debian-system
+  local packages=systemd,dbus,procps,kmod,containerd,runc,containernetworking-plugins,iptables,nftables,conntrack,iproute2,catatonit
+  unshare --mount true || unavailable "root and namespaces are needed to install a Debian system"
+  empty_folder "$home"
+  unshare --mount --pid --fork --mount-proc mmdebstrap --variant=apt --include=$packages \
+    "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$home/root.tar"
+  provides "$home/root.tar"
+}
+
+get_qemu() {
+  local kernel
+  kernel=$(apt-cache depends linux-image-cloud-amd64 | grep -o 'linux-image-[0-9].*') || unavailable "Debian on x86-64 is needed"
+  unpack_deb "$cache/kernel" "$kernel"
+  provides "$cache"/kernel/boot/vmlinuz-*
 }
 
 get_kubeadm() {

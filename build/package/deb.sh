@@ -21,10 +21,23 @@ deb_programs() {
   for program in etcd etcdctl etcdutl; do ln -s ../../../bin/engram "$1/usr/lib/engram/bin/$program"; done
 }
 
-# Every service ends with the same settings.
+# Every service ends with shared settings.
 deb_units() {
   install -D -m 644 -t "$1" build/package/units/*.{service,target}
-  for unit in "$1"/*.service; do cat build/package/units/service.conf >>"$unit"; done
+  for unit in "$1"/*.service; do
+    case $unit in
+      */engram-cluster.service) cat build/package/units/node.conf && echo && print_cluster_restrictions ;;
+      *) cat build/package/units/service.conf ;;
+    esac >>"$unit"
+  done
+}
+
+# A server runs as root, with the restrictions of the other services. It may read a configuration file in a home directory, listen
+# on port 443, and use files that it has adopted from the user engram.
+print_cluster_restrictions() {
+  echo 'ReadWritePaths=/var/lib/engram'
+  echo 'CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_FOWNER CAP_NET_BIND_SERVICE'
+  sed '1,/^CapabilityBoundingSet=/d; s/^ProtectHome=.*/ProtectHome=read-only/' build/package/units/service.conf
 }
 
 deb_manuals() {
@@ -44,9 +57,15 @@ deb_control() {
   install -D /dev/null "$work/debian/control"
   install -D -t "$1/DEBIAN" build/package/debian/{postinst,prerm,postrm}
   libraries=$(cd "$work" && dpkg-shlibdeps -O "$1/usr/bin/engram")
-  # For dpkg, 1.0~rc.1 comes before 1.0, and 1.0-rc.1 after it.
-  sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$2/; s/@LIBRARIES@/${libraries#*=}/" \
-    -e "s/@SIZE@/$(du -sk --apparent-size "$1" | cut -f1)/" build/package/debian/control >"$1/DEBIAN/control"
+  install -m 644 -t "$1/DEBIAN" build/package/debian/triggers
   (cd "$1" && find etc -type f -printf '/%p\n' | sort >DEBIAN/conffiles)
+  sed "s/@LIBRARIES@/${libraries#*=}/" build/package/debian/control | deb_describe "$1" "$2"
+}
+
+# deb_describe ROOT ARCHITECTURE: writes the checksums, and the control file from the template on the standard input.
+deb_describe() {
+  # For dpkg, 1.0~rc.1 comes before 1.0, and 1.0-rc.1 after it.
+  sed -e "s/@VERSION@/${version/-/\~}/; s/@ARCHITECTURE@/$2/" \
+    -e "s/@SIZE@/$(du -sk --apparent-size "$1" | cut -f1)/" >"$1/DEBIAN/control"
   (cd "$1" && find usr -type f | sort | xargs md5sum >DEBIAN/md5sums)
 }

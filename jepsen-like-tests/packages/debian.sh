@@ -50,7 +50,7 @@ make_next_version() {
 
 make_container
 boot
-cp "$dist"/*.deb rootfs/opt/engram.deb
+cp "$dist"/engram_*.deb rootfs/opt/engram.deb
 holds_now "apt installs it" inside apt-get install -y /opt/engram.deb
 holds_now "its files match their sums" is_silent inside dpkg --verify engram
 holds_now "nothing starts unasked" all_are inactive

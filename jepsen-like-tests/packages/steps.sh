@@ -58,7 +58,7 @@ furnish() {
 }
 
 unpack_deb() {
-  dpkg-deb --extract "$dist"/*.deb deb
+  dpkg-deb --extract "$dist"/engram_*.deb deb
   furnish deb usr/bin/engram
   systemd-sysusers --root="$PWD/deb" 2>users.log
 }
