@@ -6,8 +6,9 @@ use std::process::ExitCode;
 use server::config::nearest;
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
 
-const COMMANDS: [&str; 11] = [
+const COMMANDS: [&str; 12] = [
     "dev",
+    "cluster",
     "server",
     "apiserver",
     "controllers",
@@ -31,6 +32,7 @@ Kubernetes API over it.
 Usage: engram <command> [flags]
 
   dev          start both on this machine, ready in a second (--nodes 3 for a quorum)
+  cluster      run a highly available cluster, with one command on each machine
   server       run one member of a store; takes etcd's flags and ETCD_* variables
   apiserver    serve the Kubernetes API over any etcd v3; takes kube-apiserver's flags
   controllers  run controllers, scheduler and simulated nodes against a Kubernetes API

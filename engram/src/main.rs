@@ -3,6 +3,7 @@
 //! implementations and connects them.
 
 mod apiserver;
+mod cluster;
 mod component;
 mod controllers;
 mod dev;
@@ -62,6 +63,7 @@ fn run_command() -> ExitCode {
     let Some(command) = args.next() else { return help::print() };
     match command.to_str().unwrap_or_default() {
         "dev" => dev::run(args),
+        "cluster" => cluster::run(args),
         "server" => server::run(args, server::CalledAs::Engram),
         "apiserver" => apiserver::run(args),
         "controllers" => controllers::run(args, controllers::CalledAs::Engram),

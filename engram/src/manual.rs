@@ -11,7 +11,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use cluster_tools::{ToolError, manual};
 
 use crate::component::flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
-use crate::{apiserver, controllers, dev, help, node};
+use crate::{apiserver, cluster, controllers, dev, help, node};
 
 /// Prints the completion script for the shell that the arguments name.
 pub(crate) fn completions(mut args: impl Iterator<Item = OsString>) -> ExitCode {
@@ -73,6 +73,7 @@ fn tree() -> Command {
     Command::new("engram")
         .about("A replicated, watchable key-value store that any etcd v3 client can use, and a Kubernetes API over it")
         .subcommand(named("dev", dev::Options::command()))
+        .subcommand(named("cluster", cluster::ClusterCommand::command()))
         .subcommand(server())
         .subcommand(
             Command::new("apiserver")

@@ -40,10 +40,10 @@ const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:237
 
 /// The parsed configuration of the API server and of its connection to the store.
 #[derive(Debug)]
-struct ApiServerSetup {
-    options: Options,
-    store: StoreSetup,
-    component: Component,
+pub(crate) struct ApiServerSetup {
+    pub(crate) options: Options,
+    pub(crate) store: StoreSetup,
+    pub(crate) component: Component,
 }
 
 /// Runs `engram apiserver` until a signal stops it.
@@ -80,7 +80,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 impl ApiServerSetup {
-    fn read(args: &[String]) -> Result<Self> {
+    pub(crate) fn read(args: &[String]) -> Result<Self> {
         let mut given = GivenFlags::read(args, &TABLES)?;
         let store = StoreSetup::read(&mut given)?;
         // Order: the proxies are set before anything can call a webhook.
@@ -172,7 +172,7 @@ fn read_sni_certificate(
 async fn serve_until_signal(mut options: Options, store: StoreSetup) -> Result<()> {
     let began = Instant::now();
     let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
-    let storage = store.connect(&mut options).await?;
+    let storage = store.connect(&mut options, None).await?;
     // Client connections must not use up the file descriptors that the connections to the store
     // need.
     options.connections_max = options.connections_max.min(file_limit::connections_max());

@@ -23,7 +23,7 @@ const OTHER_KEYS: [(&str, &str); 2] =
 
 /// The settings for the connections to the stores.
 #[derive(Debug)]
-pub(super) struct StoreSetup {
+pub(crate) struct StoreSetup {
     pub(super) endpoints: Vec<String>,
     /// The endpoints for the resources that are in another store, by key prefix.
     overrides: BTreeMap<String, Vec<String>>,
@@ -55,14 +55,19 @@ impl StoreSetup {
         })
     }
 
-    /// Returns the main store, and puts the other stores into `options`.
-    pub(super) async fn connect(self, options: &mut Options) -> Result<Arc<dyn Storage>> {
+    /// Returns the main store, and puts the other stores into `options`. A `local` store takes the
+    /// place of `--etcd-servers`.
+    pub(crate) async fn connect(
+        self,
+        options: &mut Options,
+        local: Option<Arc<dyn Storage>>,
+    ) -> Result<Arc<dyn Storage>> {
         options.store_tls = self.options.tls.clone();
         let open = |flag: &str, endpoints: &[String]| -> Result<Arc<dyn Storage>> {
             let storage = EtcdStorage::remote(endpoints, self.options.clone());
             Ok(Arc::new(storage.with_context(|| format!("--{flag}={}", endpoints.join(",")))?))
         };
-        let main = open("etcd-servers", &self.endpoints)?;
+        let main = local.map_or_else(|| open("etcd-servers", &self.endpoints), Ok)?;
         let mut stores = BTreeMap::<Vec<String>, Vec<String>>::new();
         for (folder, endpoints) in self.overrides {
             stores.entry(endpoints).or_default().push(folder);

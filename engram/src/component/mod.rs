@@ -27,7 +27,7 @@ pub(crate) struct Component {
     name: &'static str,
     format: LogFormat,
     level: &'static str,
-    flags: BTreeMap<&'static str, String>,
+    pub(crate) flags: BTreeMap<&'static str, String>,
     /// Warnings about the component's flags, which are logged at startup.
     pub(crate) warnings: Vec<String>,
 }
@@ -57,15 +57,20 @@ impl Component {
         }
         crate::system::file_limit::raise();
         process::publish(self.flags);
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(processors.max(WORKERS_MIN))
-            .thread_name(self.name)
-            .enable_all()
-            .build()
-            .context("cannot start threads")?;
-        let result = runtime.block_on(work);
-        runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
-        result
+        block_on(self.name, work)
     }
+}
+
+/// Runs `work` to completion on a runtime that has a thread for each CPU.
+pub(crate) fn block_on(thread_name: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(processors.max(WORKERS_MIN))
+        .thread_name(thread_name)
+        .enable_all()
+        .build()
+        .context("cannot start threads")?;
+    let result = runtime.block_on(work);
+    runtime.shutdown_timeout(BLOCKING_SHUTDOWN_TIMEOUT);
+    result
 }

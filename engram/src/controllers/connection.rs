@@ -20,7 +20,7 @@ const ACCOUNT_FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The address of the API server and the credentials for it.
 #[derive(Debug)]
-pub(super) struct ApiServerConnection {
+pub(crate) struct ApiServerConnection {
     /// The file from which the kubeconfig was read, if any.
     path: Option<PathBuf>,
     kubeconfig: String,
@@ -39,6 +39,12 @@ impl ApiServerConnection {
             (None, None, None) => bail!("--kubeconfig or --master must be specified"),
         };
         Ok(Self { path: path.map(PathBuf::from), kubeconfig, master: master.map(str::to_owned) })
+    }
+
+    /// Connects like [`Self::connect`] to an API server in this process, which needs no proxy.
+    pub(crate) async fn connect_directly(&self) -> Result<(Client, AnonymousClient, ExpirySource)> {
+        let path = self.path.as_deref();
+        Ok(connect::connect_following(path, &self.kubeconfig, None, |_: &Uri| None).await?)
     }
 
     /// Returns an authenticated and an anonymous client, and the expiries of their certificates.

@@ -111,13 +111,13 @@ pub(crate) enum CalledAs {
 }
 
 #[derive(Debug)]
-struct ControllersSetup {
-    options: Options,
-    connection: ApiServerConnection,
+pub(crate) struct ControllersSetup {
+    pub(crate) options: Options,
+    pub(crate) connection: ApiServerConnection,
     own_accounts: bool,
-    shutdown_timeout: Duration,
+    pub(crate) shutdown_timeout: Duration,
     serving: HealthSettings,
-    component: Component,
+    pub(crate) component: Component,
 }
 
 /// Runs `engram controllers` until a signal stops it.
@@ -186,7 +186,7 @@ fn list_certificates(options: &Options, serving: &HealthSettings) -> Certificate
 }
 
 impl ControllersSetup {
-    fn read(args: &[String], invoked_as: CalledAs) -> Result<Self> {
+    pub(crate) fn read(args: &[String], invoked_as: CalledAs) -> Result<Self> {
         let mut options = Options::default();
         let mut given = match invoked_as {
             CalledAs::Scheduler => scheduler_flags::read(args, &mut options)?,
@@ -268,6 +268,13 @@ fn select_controllers(
     };
     given.warnings.extend(ignored.map(str::to_owned));
     Ok(())
+}
+
+/// Replaces the simulated nodes by the controllers that let real nodes join.
+pub(crate) fn use_real_nodes(options: &mut Options) {
+    options.sim_nodes = 0;
+    options.controllers.remove("simulated-nodes");
+    options.controllers.extend(["bootstrap-signer-controller", "token-cleaner-controller"]);
 }
 
 fn read_file(path: &str) -> Result<String> {

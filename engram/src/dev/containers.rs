@@ -103,16 +103,14 @@ impl ContainerFlags {
         if !self.containers {
             return;
         }
-        options.sim_nodes = 0;
-        options.controllers.remove("simulated-nodes");
-        options.controllers.extend(["bootstrap-signer-controller", "token-cleaner-controller"]);
+        crate::controllers::use_real_nodes(options);
         let cluster = vec![(self.pod_range, NODE_PREFIX)];
         options.node_ranges = NodeRangeSettings { cluster, services: vec![self.service_range] };
     }
 }
 
 /// Creates the default StorageClass, unless a class with that name already exists.
-pub(super) async fn create_storage_class(kubeconfig: &Path) -> Result<()> {
+pub(crate) async fn create_storage_class(kubeconfig: &Path) -> Result<()> {
     let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
     let class = json!({
         "metadata": {"name": "folders", "annotations": annotations},

@@ -29,6 +29,7 @@ use crate::server::store_access::OwnerFilter;
 use crate::server::wiring;
 use crate::system::file_limit;
 use crate::{help, logging};
+pub(crate) use containers::create_storage_class;
 use kubernetes::Kubernetes;
 pub(crate) use options::Options;
 
@@ -77,7 +78,7 @@ fn run_single_member(options: &Options) -> Result<()> {
     logging::start("info", LogFormat::Json, &[node.log.display().to_string()])?;
     file_limit::raise();
     let sidecar = DevSidecar { options: options.clone(), kubernetes: None };
-    let process = wiring::MemberProcess { has_parent: false, sidecar: Some(Box::new(sidecar)) };
+    let process = wiring::MemberProcess { sidecar: Some(Box::new(sidecar)), ..Default::default() };
     let result = process.run(node.config()?);
     result.map_err(|error| anyhow!("{error:#}; the log is {}", node.log.display()))
 }

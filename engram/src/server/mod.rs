@@ -102,7 +102,7 @@ fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
     }
     let logs_to_terminal = io::stderr().is_terminal()
         && config.log_outputs.iter().all(|output| output == "default" || output == "stderr");
-    let process = wiring::MemberProcess { has_parent, sidecar: None };
+    let process = wiring::MemberProcess { has_parent, ..Default::default() };
     match process.run(config) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

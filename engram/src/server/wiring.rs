@@ -16,6 +16,7 @@ use server::tls::{Tls, TlsSide};
 use server::{ClientThreads, Listener, Member, MemberParts, ReservedAddress, VolumeSpace};
 use store::StorageError;
 use store::engine::{Engine, Engines as _};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::data_dir::DataDir;
@@ -29,6 +30,12 @@ use crate::system::{file_limit, notify};
 /// before the member does.
 #[async_trait::async_trait]
 pub(crate) trait Sidecar: Send {
+    /// Receives the member as soon as it has opened its data, before it has a quorum.
+    fn attach(&mut self, _: &Arc<Member>) {}
+    /// Runs once the member has a quorum, before its client port opens. An error stops the member.
+    async fn prepare(&mut self, _: &Arc<Member>) -> Result<()> {
+        Ok(())
+    }
     /// Starts the sidecar, once the member serves clients. The future is dropped if the member has
     /// to stop in the meantime. An error stops the member.
     async fn start(&mut self, member: &Arc<Member>, began: Instant) -> Result<()>;
@@ -44,6 +51,10 @@ pub(crate) struct MemberProcess {
     pub(crate) has_parent: bool,
     /// The sidecar that runs alongside the member, if any.
     pub(crate) sidecar: Option<Box<dyn Sidecar>>,
+    /// Errors from other parts of the process. The first one stops the member.
+    pub(crate) failures: Option<mpsc::Receiver<anyhow::Error>>,
+    /// The number of connections that other listeners of the process may have open.
+    pub(crate) connections_reserved: usize,
 }
 
 /// The number of threads for a member's own tasks and for metrics. Clients, consensus, the log and
@@ -102,12 +113,18 @@ impl MemberProcess {
             .await?;
         let Some(()) = settled else { return Ok(()) };
         let member = start(&config, &data_dir, &ports.tls).await?;
+        if let Some(sidecar) = &mut self.sidecar {
+            sidecar.attach(&member);
+        }
         let peer_ports = std::mem::take(&mut ports.peers);
         let peers = Peers::serve(&member, peer_ports, ports.tls.peers.as_ref())?;
         let threads = ClientThreads::start().context("cannot start the clients' threads")?;
         let mut listeners = JoinSet::new();
-        let result =
-            self.serve(&member, ports, &threads, &mut listeners, &mut signals, began).await;
+        let failures = self.failures.take();
+        let result = tokio::select! {
+            end = self.serve(&member, ports, &threads, &mut listeners, &mut signals, began) => end,
+            Some(error) = async { failures?.recv().await } => Err(error),
+        };
         match &result {
             Ok(reason) => {
                 tracing::info!(signal = reason, "received signal; shutting down");
@@ -142,7 +159,7 @@ impl MemberProcess {
         signals: &mut ShutdownSignals,
         began: Instant,
     ) -> Result<&'static str> {
-        let limit = file_limit::connections_max();
+        let limit = file_limit::connections_max().saturating_sub(self.connections_reserved);
         let clients_tls = ports.tls.clients.clone();
         let listen = |ports, purpose| listen(ports, purpose, clients_tls.as_ref(), limit);
         let metrics = listen(ports.metrics, "metrics")?;
@@ -159,6 +176,12 @@ impl MemberProcess {
                 Ok(REMOVED) => bail!(REMOVED),
                 end => end,
             },
+        }
+        if let Some(sidecar) = &mut self.sidecar {
+            tokio::select! {
+                prepared = sidecar.prepare(member) => prepared?,
+                end = wait_for_shutdown_reason(member, self.has_parent, signals) => return end,
+            }
         }
         let clients = listen(ports.clients, "clients")?;
         let http = listen(ports.http, "clients")?;

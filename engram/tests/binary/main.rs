@@ -6,6 +6,7 @@ mod admission;
 mod audit_log;
 mod certificates;
 mod claims_and_budgets;
+mod cluster;
 mod component_names;
 mod config;
 mod console;

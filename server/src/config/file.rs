@@ -155,7 +155,7 @@ fn parse_yaml(text: &str, given: &mut FlagValues) -> Result<Value, ConfigError> 
 
 /// Decodes the file to text. Compat: a file with a byte order mark may be UTF-16, as Windows
 /// editors write it.
-fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
+pub fn decode_text(bytes: &[u8]) -> Result<Cow<'_, str>, ConfigError> {
     let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (units, left) = rest.as_chunks::<2>();
         let text = String::from_utf16(&units.iter().map(|two| unit(*two)).collect::<Vec<_>>());

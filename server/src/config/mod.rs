@@ -35,7 +35,7 @@ pub use cluster::{ClusterMember, ClusterState, InitialCluster};
 pub use compaction::AutoCompaction;
 pub use console::ConsoleReach;
 pub use discovery::{DiscoveryDomain, DiscoverySettings, Secret};
-pub use file::FILE_BYTES_MAX;
+pub use file::{FILE_BYTES_MAX, decode_text};
 pub use flags::{FLAGS, Flag, FlagKind, Treatment};
 pub use gates::FeatureGates;
 pub use limits::StoreLimits;

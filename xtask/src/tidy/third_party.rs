@@ -26,7 +26,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ("k8s-openapi", Only(&["controller_runtime", "scheduler", "simulated_nodes", "controllers"])),
     (
         "serde-saphyr",
-        Only(&["schema", "scheduler", "kubernetes_harness", "server", "cluster_tools"]),
+        Only(&["schema", "scheduler", "kubernetes_harness", "server", "cluster_tools", "engram"]),
     ),
     ("granit-parser", Only(&["schema"])),
     ("regex", Only(&["schema"])),
@@ -201,19 +201,17 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     // The network.
     (
         "tonic",
-        OnlyAndTests(
-            &[
-                "services",
-                "server",
-                "raft_transport",
-                "api_storage",
-                "apiserver",
-                "cluster_tools",
-                "harness",
-                "sim",
-            ],
-            &["engram"],
-        ),
+        Only(&[
+            "services",
+            "server",
+            "raft_transport",
+            "api_storage",
+            "apiserver",
+            "cluster_tools",
+            "harness",
+            "sim",
+            "engram",
+        ]),
     ),
     (
         "hyper-util",
@@ -261,6 +259,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
             "cluster_tools",
             "harness",
             "sim",
+            "engram",
         ]),
     ),
     ("socket2", Only(&["server", "raft_transport", "api_base", "apiserver", "programs", "engram"])),

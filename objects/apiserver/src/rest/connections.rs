@@ -10,11 +10,13 @@ use std::time::Duration;
 use accept::AcceptLoop;
 use api_base::access::client_certificate::ClientCertificates;
 use api_base::calls::{CallBody, TCP_KEEPALIVE};
+use futures::stream::{self, BoxStream, StreamExt as _};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -44,26 +46,33 @@ const HEADER_LINES_MAX: usize = 4096;
 /// A function that returns the current TLS configuration for a new connection.
 type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
+/// New connections, each with the permit that counts it against the limit of its listener.
+pub type Connections = BoxStream<'static, (TcpStream, OwnedSemaphorePermit)>;
+
+/// Accepts the connections of a listener, and keeps at most `connections_max` of them open.
+pub fn accept_connections(listener: TcpListener, connections_max: usize) -> Connections {
+    let state = (listener, AcceptLoop::new(connections_max));
+    let connections = stream::unfold(state, |(listener, mut accepting)| async move {
+        let ((socket, _), permit) = accepting.next(|| listener.accept()).await;
+        Some(((socket, permit), (listener, accepting)))
+    });
+    connections.boxed()
+}
+
 /// Serves connections until shutdown, and returns once they have closed.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    tls: CurrentTls,
-    state: Arc<ApiState>,
-    connections_max: usize,
-) {
+pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc<ApiState>) {
     let (shutdown, mut connections) = (state.shutdown.clone(), JoinSet::new());
-    let mut incoming = AcceptLoop::new(connections_max);
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
-            ((socket, _), permit) = incoming.next(|| listener.accept()) => {
+            Some((socket, permit)) = incoming.next() => {
                 let stream = CountedSocket { socket, _permit: permit };
                 connections.spawn(connection(stream, Arc::clone(&tls), Arc::clone(&state)));
             }
         }
     }
-    drop(listener);
+    drop(incoming);
     let ended = async { while connections.join_next().await.is_some() {} };
     // Connections that are still open after the timeout are closed by dropping their tasks.
     drop(tokio::time::timeout(REQUEST_TIMEOUT, ended).await);

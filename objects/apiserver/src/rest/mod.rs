@@ -54,6 +54,7 @@ mod yaml;
 pub use certificate_expiry::CertificateExpiries;
 pub(crate) use completion::RunningWrites;
 pub(crate) use connections::serve;
+pub use connections::{Connections, accept_connections};
 pub use diagnostics::{CheckResult, Diagnostics, serve_diagnostics};
 pub(crate) use documents::Documents;
 pub(crate) use draining::Draining;

@@ -50,6 +50,6 @@ pub use listener::listen;
 pub use local_store::in_process;
 pub use options::Options;
 pub use registry::{IpFamily, ServiceRanges};
-pub use server::{ServeError, Server, serve};
+pub use server::{ServeError, Server, serve, serve_connections};
 pub use sni::SniCertificate;
 pub use tls_limits::{TlsLimits, TlsLimitsError};

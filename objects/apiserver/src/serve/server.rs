@@ -97,11 +97,22 @@ pub struct Server {
 /// *Errors*: invalid certificates or files, or the port cannot be bound. If the store is
 /// unreachable, the server waits for it.
 pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server, ServeError> {
-    let ranges = ServiceRanges::parse(&options.service_cidr)?;
-    let (seats, heartbeat) = (inflight_limits(&options)?, options.heartbeat);
     // Order: bind the port first, so that a second server on the same port fails before it changes
     // anything.
     let (listener, address) = open_port(options.address)?;
+    let incoming = rest::accept_connections(listener, options.connections_max);
+    serve_connections(Options { address, ..options }, storage, incoming)
+}
+
+/// Starts a server like [`serve`], for a caller that listens on `options.address` itself.
+pub fn serve_connections(
+    options: Options,
+    storage: Arc<dyn Storage>,
+    incoming: rest::Connections,
+) -> Result<Server, ServeError> {
+    let ranges = ServiceRanges::parse(&options.service_cidr)?;
+    let (seats, heartbeat) = (inflight_limits(&options)?, options.heartbeat);
+    let address = options.address;
     let public = SocketAddr::new(address.ip(), options.advertise_port.unwrap_or(address.port()));
     let issuance = Issuance::new(&options, ranges.primary, address);
     let identity = ServerIdentity::load(&options, &issuance)?;
@@ -154,7 +165,7 @@ pub async fn serve(options: Options, storage: Arc<dyn Storage>) -> Result<Server
     let controllers = background::run_controllers(Arc::clone(&state), steps.clone());
     let cas = identity.client_cas.clone();
     let tls = move || tls.config(cas.current());
-    let serving = rest::serve(listener, Arc::new(tls), state, options.connections_max);
+    let serving = rest::serve(incoming, Arc::new(tls), state);
     let renewing = identity.keep_renewed(issuance);
     let beside = Box::pin(join5(controllers, following, store, compacting, renewing));
     let serving = tokio::spawn(run_beside(join(serving, maintaining), beside));

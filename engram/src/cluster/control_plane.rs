@@ -1,0 +1,136 @@
+//! The Kubernetes part of a server: the API server, the controllers and optionally a node.
+//!
+//! Invariant: once the API server has started, no failure here ends the process, because the other
+//! servers depend on its store member. The parts stop in the reverse order of their start.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use api_storage::storage::{EtcdOptions, EtcdStorage};
+use apiserver::rest::{Connections, Health};
+use apiserver::serve::{self, Server};
+use controller_runtime::Client;
+use controllers::access::service_accounts::wait_for_default_account;
+use server::Member;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::context::{ServerContext, StartStage};
+use super::parts::KubernetesParts;
+use super::process::PROGRESS_INTERVAL;
+use super::records::ROOT;
+use crate::apiserver::ApiServerSetup;
+use crate::controllers::health::ControllersCheck;
+use crate::dev::create_storage_class;
+use crate::help;
+use crate::node::{Enrolment, NodeHost, NodeTask};
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long requests may delay the shutdown. Without a quorum, they would never finish.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The record that marks that the default objects were created, so that users can delete them.
+const DEFAULTS_RECORD: &str = "defaults";
+
+/// Runs Kubernetes until the server stops, and signals `ready` when pods can be created.
+pub(crate) async fn run(
+    context: Arc<ServerContext>,
+    member: Arc<Member>,
+    parts: KubernetesParts,
+    connections: Connections,
+    ready: oneshot::Sender<()>,
+) -> Result<()> {
+    let KubernetesParts { mut apiserver, controllers: mut manager, node } = parts;
+    for warning in apiserver.component.warnings.iter().chain(&manager.component.warnings) {
+        tracing::warn!("{warning}");
+    }
+    let options = &mut apiserver.options;
+    options.more_checks =
+        Health::new(vec![Arc::new(ControllersCheck(manager.options.health.clone()))]);
+    let drain_timeout = DRAIN_TIMEOUT + options.shutdown_delay + options.shutdown_watch_period;
+    let starting = start_apiserver(&context, &member, apiserver, connections);
+    let Some(server) = context.shutdown.run_until_cancelled(starting).await.transpose()? else {
+        return Ok(());
+    };
+    let (client, anonymous, _) = manager.connection.connect_directly().await?;
+    manager.options.accounts_by = Some(anonymous);
+    let stop = CancellationToken::new();
+    let campaign = controllers::run_campaigning(client.clone(), manager.options, stop.clone());
+    let campaign = tokio::spawn(campaign);
+    let mut node_task = None;
+    let running = async {
+        prepare_cluster(&context, &client).await;
+        if let Some(host) = &node {
+            start_node(&context, host, &mut node_task).await;
+        }
+        let _ = ready.send(());
+    };
+    context.shutdown.run_until_cancelled(running).await;
+    context.shutdown.cancelled().await;
+    let stopped = match &mut node_task {
+        Some(node) => node.stop().await,
+        None => Ok(()),
+    };
+    stop.cancel();
+    // The next leader repeats work that does not finish in time.
+    drop(timeout(manager.shutdown_timeout, campaign).await);
+    let _ = timeout(drain_timeout, server.stop()).await;
+    stopped
+}
+
+async fn start_apiserver(
+    context: &ServerContext,
+    member: &Arc<Member>,
+    setup: ApiServerSetup,
+    connections: Connections,
+) -> Result<Server> {
+    let ApiServerSetup { mut options, store, component } = setup;
+    crate::component::process::publish(component.flags);
+    let service = serve::in_process(server::client_service(member).as_user(ROOT));
+    let local = Arc::new(EtcdStorage::in_process(service, EtcdOptions::default()));
+    let storage = store.connect(&mut options, Some(local)).await?;
+    if let Some(encrypted) = &options.kms_check {
+        context.encrypted_storage.get_or_init(|| encrypted.clone());
+    }
+    let server = serve::serve_connections(options, storage, connections)?;
+    while timeout(PROGRESS_INTERVAL, server.ready()).await.is_err() {
+        help::print_error(&format!("waiting for the API server: {}", server.faults().join("; ")));
+    }
+    context.stage.send_replace(StartStage::Ready);
+    Ok(server)
+}
+
+/// Creates the default objects, and waits until the controllers let pods be created.
+async fn prepare_cluster(context: &ServerContext, client: &Client) {
+    while let Err(error) = create_defaults(context).await {
+        tracing::warn!(%error, "cannot create the default StorageClass yet");
+        sleep(RETRY_INTERVAL).await;
+    }
+    if !matches!(timeout(PROGRESS_INTERVAL, wait_for_default_account(client)).await, Ok(Ok(()))) {
+        tracing::warn!("the controllers have not created the default ServiceAccount yet");
+    }
+}
+
+async fn create_defaults(context: &ServerContext) -> Result<()> {
+    let store = context.store()?;
+    if store.get::<serde_json::Value>(DEFAULTS_RECORD).await?.is_none() {
+        create_storage_class(&context.local.folder.pki().admin_kubeconfig()).await?;
+        store.put_if(DEFAULTS_RECORD, &serde_json::json!({"version": 1}), 0).await?;
+    }
+    Ok(())
+}
+
+/// Starts the node until it succeeds. `task` holds the latest attempt, for the caller to stop.
+async fn start_node(context: &ServerContext, host: &Arc<NodeHost>, task: &mut Option<NodeTask>) {
+    loop {
+        let kubeconfig = context.local.folder.pki().admin_kubeconfig();
+        let node = NodeTask::start(
+            Arc::clone(host),
+            Enrolment::Administrator(kubeconfig, Default::default()),
+        );
+        let Err(error) = task.insert(node).ready().await else { return };
+        help::print_error(&format!("the server runs, but its node must start again: {error:#}"));
+        sleep(PROGRESS_INTERVAL).await;
+    }
+}

@@ -1,0 +1,167 @@
+//! `engram cluster join`: the new server's side of a join.
+//!
+//! Order: the cluster's checks → this machine's checks → a learner is added → its identity is
+//! saved. Until that last step, a repeated join starts afresh and replaces the abandoned learner.
+//! After it, a repeated join only runs the server, and needs neither the token nor a quorum.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use apiserver::serve::private_file;
+use clap::{ArgMatches, Args};
+use futures::future::try_join_all;
+use hyper::Uri;
+use raft::log::{LogFiles as _, RealLogFiles};
+use raft::{ClusterId, DataMark, Identity};
+use serde::de::DeserializeOwned;
+use server::version::ENGRAM_VERSION;
+use store::MemberId;
+
+use super::admission::{ADD_CALL, CHECK_CALL, JoinGrant, JoinOffer, JoinRequest};
+use super::config_file::GivenSettings;
+use super::flags::SetupFlags;
+use super::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
+use super::management::{CallError, client};
+use super::probe::ServerPorts;
+use super::settings::ServerRecord;
+use super::setup::ServerLaunch;
+use super::token::ServerToken;
+use crate::help;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a join waits for a server that is not listening yet.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a join waits for a server that responds, but cannot add a member yet.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(90);
+
+#[derive(Args)]
+pub(crate) struct JoinCommand {
+    /// The API port of any server of the cluster, such as https://192.0.2.1:6443
+    #[arg(value_name = "URL", value_parser = parse_server_url)]
+    server: String,
+    /// The token that `engram cluster token server` printed; needed only the first time
+    #[arg(long, env = "ENGRAM_JOIN_TOKEN", hide_env_values = true)]
+    token: Option<String>,
+    #[command(flatten)]
+    setup: SetupFlags,
+}
+
+impl JoinCommand {
+    pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
+        let given = GivenSettings::new(&self.setup, matches)?;
+        let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
+        if let Some(local) = launch.find_existing(&given)? {
+            ensure!(
+                !local.state.join_peer_urls.is_empty(),
+                "{folder} holds the first server of a cluster: start it with `engram cluster run`, \
+                 or join with another --data-dir"
+            );
+            return launch.start(local).await;
+        }
+        let token = self.token.context("--token is required: see `engram cluster token server`")?;
+        let server = given.read()?.new_server()?;
+        let joiner = Joiner { address: self.server, token: token.parse()?, server };
+        let ports = ServerPorts::open(&joiner.server)?;
+        let joined = tokio::select! {
+            joined = joiner.join(&launch, given) => joined,
+            () = ports.reply(&joiner.server.id) => unreachable!("it replies until it is dropped"),
+        };
+        let local = launch.discard_on_error(joined);
+        let local = local.with_context(|| format!("cannot join https://{}", joiner.address))?;
+        launch.ports = Some(ports);
+        launch.start(local).await
+    }
+}
+
+struct Joiner {
+    /// The host and port of the server through which this server joins.
+    address: String,
+    token: ServerToken,
+    server: ServerRecord,
+}
+
+impl Joiner {
+    async fn join(&self, launch: &ServerLaunch, given: GivenSettings) -> Result<LocalServer> {
+        let offer: JoinOffer = self.call(CHECK_CALL).await?;
+        try_join_all(offer.voters.iter().map(check_reachable)).await?;
+        let mut state =
+            ServerState::new(ServerPhase::Joining, self.server.clone(), offer.cluster, given);
+        state.join_peer_urls = offer.voters.iter().map(ServerRecord::peer_url).collect();
+        let local = launch.create(state, &offer.keyring)?;
+        let grant: JoinGrant = self.call(ADD_CALL).await?;
+        grant.keyring.save(&local.folder.0)?;
+        save_identity(&local.folder, &grant).context("cannot create the store's folder")?;
+        Ok(local)
+    }
+
+    /// Makes a call, and repeats it for a while after errors that may pass.
+    async fn call<T: DeserializeOwned>(&self, call: &str) -> Result<T> {
+        let (began, mut reported) = (Instant::now(), String::new());
+        loop {
+            let request = serde_json::to_value(JoinRequest {
+                secret: self.token.secret.clone(),
+                server: self.server.clone(),
+                version: ENGRAM_VERSION.to_owned(),
+                now_s: jiff::Timestamp::now().as_second(),
+            })?;
+            let error = match client::call_pinned(
+                &self.address,
+                &self.token.ca_digest,
+                call,
+                request,
+            )
+            .await
+            {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let timeout = match error.downcast_ref::<CallError>() {
+                Some(CallError { is_final: true, .. }) => return Err(error),
+                Some(_) => BUSY_TIMEOUT,
+                None => UNREACHABLE_TIMEOUT,
+            };
+            if began.elapsed() > timeout {
+                return Err(error);
+            }
+            if reported != error.to_string() {
+                reported = error.to_string();
+                help::print_error(&format!("waiting: {error:#}"));
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+}
+
+async fn check_reachable(voter: &ServerRecord) -> Result<()> {
+    // The client port is left out, because a server opens it only after it has become a voter.
+    let [api, peer, _] = voter.ports();
+    for (flag, address) in [api, peer] {
+        client::connect(address).await.with_context(|| {
+            format!("this machine cannot reach the server {:?} at {address} ({flag})", voter.name)
+        })?;
+    }
+    Ok(())
+}
+
+/// Gives the member its IDs. Otherwise it would look itself up in a list of all members, which a
+/// concurrent join makes out of date.
+fn save_identity(folder: &ServerFolder, grant: &JoinGrant) -> std::io::Result<()> {
+    let identity = Identity {
+        cluster_id: ClusterId(grant.cluster_id),
+        member_id: MemberId(grant.member_id),
+        data_mark: DataMark(rand::random()),
+    };
+    private_file::make_folder(&folder.raft_dir())?;
+    for parent in [&folder.0, &folder.store_dir()] {
+        std::fs::File::open(parent)?.sync_all()?;
+    }
+    RealLogFiles::open(&folder.raft_dir())?.write_file("identity", &identity.encode())
+}
+
+/// Returns the `host:port` of a URL.
+fn parse_server_url(text: &str) -> Result<String> {
+    let url = text.trim().to_lowercase().parse::<Uri>().ok();
+    let url = url.filter(|url| url.scheme_str() == Some("https") && url.path() == "/");
+    let address = url.and_then(|url| Some(format!("{}:{}", url.host()?, url.port_u16()?)));
+    address.context("a URL with a port, such as https://192.0.2.1:6443")
+}

@@ -1,0 +1,36 @@
+//! The calls of the management service.
+
+use std::sync::Arc;
+
+use anyhow::Result;
+use serde_json::{Value, from_value, to_value};
+use server::version::ENGRAM_VERSION;
+
+use super::reject;
+use crate::cluster::context::ServerContext;
+use crate::cluster::{admission, probe};
+
+/// Serves a caller that has a certificate of the peer CA.
+pub(super) async fn serve_server(
+    context: &Arc<ServerContext>,
+    call: &str,
+    body: Value,
+) -> Result<Value> {
+    Ok(match call {
+        probe::CALL => to_value(probe::find_closed_port(&from_value(body)?).await)?,
+        _ => serve_joiner(context, call, body).await?,
+    })
+}
+
+/// Serves a caller without a certificate. Each of these calls checks a token first.
+pub(super) async fn serve_joiner(
+    context: &ServerContext,
+    call: &str,
+    body: Value,
+) -> Result<Value> {
+    Ok(match call {
+        admission::CHECK_CALL => to_value(admission::offer(context, &from_value(body)?).await?)?,
+        admission::ADD_CALL => to_value(admission::add(context, &from_value(body)?).await?)?,
+        _ => reject(format!("the server runs Engram {ENGRAM_VERSION}, which has no call {call}"))?,
+    })
+}

@@ -1,0 +1,90 @@
+//! `engram cluster`: creates, runs and maintains a highly available cluster, with one process on
+//! each server.
+//!
+//! `setup` and `join` fill a server's `folder`, `parts` turns its settings into configurations, and
+//! `process` runs them. Commands reach the running servers through `records` and `management`.
+//!
+//! Must not know: how the store, the API server, the controllers or a node work.
+
+mod admission;
+mod banner;
+mod config_file;
+mod confirm;
+mod context;
+mod control_plane;
+mod flags;
+mod folder;
+mod join;
+mod keys;
+mod management;
+mod parts;
+mod probe;
+mod process;
+#[path = "../node/ranges.rs"]
+mod ranges;
+mod records;
+mod settings;
+mod setup;
+mod token;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+
+use self::folder::ServerFolder;
+use self::process::NeedsOperator;
+use self::setup::ServerLaunch;
+use crate::{component, help};
+
+/// The exit code after which the unit does not restart the server. *Source*: `EX_CONFIG`.
+const EXIT_NEEDS_OPERATOR: u8 = 78;
+
+/// Create, run and maintain a highly available cluster, with one command on each machine.
+#[derive(Parser)]
+#[command(name = "engram cluster", disable_version_flag = true)]
+pub(crate) struct ClusterCommand {
+    /// The folder of this machine's server [default: /var/lib/engram/cluster for root, otherwise
+    /// ./engram-cluster]
+    #[arg(long, global = true, env = "ENGRAM_CLUSTER_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    #[command(subcommand)]
+    action: ClusterAction,
+}
+
+#[derive(Subcommand)]
+enum ClusterAction {
+    /// Create a cluster, with this machine as its first server
+    Init(setup::InitCommand),
+    /// Add this machine to a cluster as a server
+    Join(join::JoinCommand),
+    /// Run the server that `init` or `join` has set up on this machine
+    Run,
+    /// Print a new token with which servers or workers can join
+    Token(token::TokenCommand),
+}
+
+/// Runs a subcommand of `engram cluster`.
+pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let args = std::iter::once(OsString::from("engram cluster")).chain(args);
+    let matches = ClusterCommand::command().get_matches_from(args);
+    let Err(error) = component::block_on("cluster", Box::pin(execute(&matches))) else {
+        return ExitCode::SUCCESS;
+    };
+    help::print_error(&format!("{error:#}"));
+    if error.is::<NeedsOperator>() { EXIT_NEEDS_OPERATOR.into() } else { ExitCode::FAILURE }
+}
+
+async fn execute(matches: &ArgMatches) -> Result<()> {
+    let ClusterCommand { data_dir, action } = ClusterCommand::from_arg_matches(matches)?;
+    let (_, matches) = matches.subcommand().context("a subcommand is required")?;
+    let folder = ServerFolder::new(data_dir)?;
+    match action {
+        ClusterAction::Init(command) => command.run(folder, matches).await,
+        ClusterAction::Join(command) => command.run(folder, matches).await,
+        ClusterAction::Run => ServerLaunch::new(&folder, true)?.start(folder.read_server()?).await,
+        ClusterAction::Token(command) => command.run(&folder.open()?).await,
+    }
+}

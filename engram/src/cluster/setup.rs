@@ -1,0 +1,97 @@
+//! `engram cluster init`, and the steps that all commands share which set up and start a server.
+//!
+//! Invariant: a server whose store member does not exist yet is discarded when its setup fails or
+//! is repeated. A server that has a member is never discarded.
+
+use std::time::Instant;
+
+use anyhow::Result;
+use clap::{ArgMatches, Args};
+
+use super::banner::Banner;
+use super::config_file::GivenSettings;
+use super::flags::SetupFlags;
+use super::folder::{FolderLock, LocalServer, ServerFolder, ServerPhase, ServerState};
+use super::keys::Keyring;
+use super::parts::ServerParts;
+use super::probe::ServerPorts;
+use super::process;
+
+#[derive(Debug, Args)]
+pub(crate) struct InitCommand {
+    #[command(flatten)]
+    setup: SetupFlags,
+}
+
+impl InitCommand {
+    pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
+        let given = GivenSettings::new(&self.setup, matches)?;
+        let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
+        launch.banner.invites = true;
+        if let Some(local) = launch.find_existing(&given)? {
+            return launch.start(local).await;
+        }
+        let flags = given.read()?;
+        let (server, cluster) = (flags.new_server()?, flags.new_cluster()?);
+        launch.ports = Some(ServerPorts::open(&server)?);
+        let state = ServerState::new(ServerPhase::Creating, server, cluster, given);
+        let local = launch.discard_on_error(launch.create(state, &Keyring::generate()?))?;
+        launch.start(local).await
+    }
+}
+
+/// A locked folder whose server is about to start.
+pub(crate) struct ServerLaunch {
+    folder: ServerFolder,
+    lock: FolderLock,
+    foreground: bool,
+    pub(crate) banner: Banner,
+    /// The server's ports, if they are open already.
+    pub(crate) ports: Option<ServerPorts>,
+}
+
+impl ServerLaunch {
+    pub(crate) fn new(folder: &ServerFolder, foreground: bool) -> Result<Self> {
+        let banner = Banner { began: Instant::now(), invites: false };
+        Ok(Self { folder: folder.clone(), lock: folder.lock()?, foreground, banner, ports: None })
+    }
+
+    /// Returns the folder's server with the new settings. If there is none, the folder is ready for
+    /// [`Self::create`].
+    pub(crate) fn find_existing(&self, given: &GivenSettings) -> Result<Option<LocalServer>> {
+        let Some(mut local) = self.folder.find_server()? else {
+            return self.folder.ensure_unused().map(|()| None);
+        };
+        let is_new = matches!(local.state.phase, ServerPhase::Creating | ServerPhase::Joining);
+        if is_new && !self.folder.has_member() {
+            return self.folder.discard_setup().map(|()| None);
+        }
+        local.state.given = given.clone();
+        Ok(Some(local))
+    }
+
+    /// Writes the files of a new server, and checks that all its parts accept their settings.
+    pub(crate) fn create(&self, state: ServerState, keyring: &Keyring) -> Result<LocalServer> {
+        let mut local = LocalServer { folder: self.folder.clone(), state };
+        local.save()?;
+        keyring.save(&self.folder.0)?;
+        ServerParts::read(&mut local)?;
+        Ok(local)
+    }
+
+    pub(crate) fn discard_on_error(&self, created: Result<LocalServer>) -> Result<LocalServer> {
+        // If the removal fails too, the next attempt repeats it and reports its error.
+        created.inspect_err(|_| drop(self.folder.discard_setup()))
+    }
+
+    /// Saves the server's settings if they are valid, and runs it until it is stopped.
+    pub(crate) async fn start(self, mut local: LocalServer) -> Result<()> {
+        process::check_phase(&local)?;
+        let parts = ServerParts::read(&mut local)?;
+        let ports = self.ports.map_or_else(|| ServerPorts::open(&local.state.server), Ok)?;
+        local.save()?;
+        let result = process::run(local, parts, ports.into_api_port(), self.banner).await;
+        drop(self.lock);
+        result
+    }
+}

@@ -1,0 +1,7 @@
+//! Tests `engram cluster`, with several servers on the loopback interface.
+
+mod joins;
+mod rejections;
+mod rig;
+mod security;
+mod settings;

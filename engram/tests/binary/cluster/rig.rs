@@ -1,0 +1,205 @@
+//! Runs the servers of `engram cluster` as processes. Command lines are split at white space.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+use crate::kubernetes::Kubectl;
+use crate::support::{self, Process, engram};
+
+/// The timeout for a step, which may include the start of a control plane on a loaded machine.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// One machine with its server, which need not be running. Dropping it kills the server.
+pub(crate) struct TestServer {
+    pub(crate) process: Option<Process>,
+    pub(crate) name: String,
+    pub(crate) address: &'static str,
+    /// The API port. The client port and the peer port follow it.
+    pub(crate) port: u16,
+    pub(crate) environment: Vec<(&'static str, String)>,
+    /// A folder for the server's folder, its output and any files of the test.
+    pub(crate) home: TempDir,
+}
+
+/// Starts a cluster of the servers `s1` to `sN`. `init_flags` are passed to the first server.
+pub(crate) async fn start_cluster<const N: usize>(init_flags: &str) -> [TestServer; N] {
+    let mut servers = std::array::from_fn(|index| TestServer::new(&format!("s{}", index + 1)));
+    let (first, others) = servers.split_first_mut().expect("at least one server");
+    first.start(&format!("init {} {init_flags}", first.flags())).await;
+    let join = first.invite().await;
+    for server in others.iter_mut() {
+        server.spawn(&format!("{join} {}", server.flags()));
+    }
+    for server in others {
+        server.wait_until_ready().await;
+    }
+    servers
+}
+
+/// Repeats a check until it returns true.
+pub(crate) async fn wait_until(description: &str, mut check: impl AsyncFnMut() -> bool) {
+    let (began, mut pulse) = (Instant::now(), tokio::time::interval(Duration::from_millis(50)));
+    while !check().await {
+        assert!(began.elapsed() < TIMEOUT, "timed out waiting for: {description}");
+        pulse.tick().await;
+    }
+}
+
+impl TestServer {
+    pub(crate) fn new(name: &str) -> Self {
+        Self {
+            process: None,
+            name: name.to_owned(),
+            address: "127.0.0.1",
+            port: programs::free_port_with(&[1, 2]).expect("free ports"),
+            environment: Vec::new(),
+            home: tempfile::tempdir().expect("a folder"),
+        }
+    }
+
+    pub(crate) fn folder(&self) -> PathBuf {
+        self.home.path().join("cluster")
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("https://{}:{}", self.address, self.port)
+    }
+
+    /// Returns the flags for the server's name, address and ports.
+    pub(crate) fn flags(&self) -> String {
+        let (Self { name, address, port, .. }, client, peer) = (self, self.port + 1, self.port + 2);
+        format!(
+            "--name={name} --address={address} --api-port={port} --client-port={client} \
+             --peer-port={peer}"
+        )
+    }
+
+    /// Returns the start of a line that joins through this server, with a new token.
+    pub(crate) async fn invite(&self) -> String {
+        format!("join {} --token {}", self.url(), self.ok("token server").await.trim())
+    }
+
+    /// Starts `engram cluster LINE` in the background.
+    pub(crate) fn spawn(&mut self, line: &str) {
+        let file = |name| File::create(self.home.path().join(name)).expect("created");
+        let child = self.command(line).stdout(file("stdout")).stderr(file("stderr")).spawn();
+        self.process = Some(Process { child: child.expect("it starts"), port: self.port + 1 });
+    }
+
+    /// Starts `engram cluster LINE` in the background, and returns its banner.
+    pub(crate) async fn start(&mut self, line: &str) -> String {
+        self.spawn(line);
+        self.wait_until_ready().await
+    }
+
+    pub(crate) async fn wait_until_ready(&mut self) -> String {
+        wait_until("the banner", async || {
+            assert!(!self.has_exited(), "{} has exited", self.name);
+            self.read("stdout").contains("Ctrl-C")
+        })
+        .await;
+        self.read("stdout")
+    }
+
+    pub(crate) fn has_exited(&mut self) -> bool {
+        self.process.as_mut().is_none_or(|it| it.child.try_wait().expect("a child").is_some())
+    }
+
+    /// Waits until the background process exits, and returns its exit code.
+    pub(crate) async fn wait_for_exit(&mut self) -> Option<i32> {
+        wait_until("the exit", async || self.has_exited()).await;
+        self.process.take().expect("it was started").child.wait().await.expect("a child").code()
+    }
+
+    /// Stops the server gracefully, and asserts that it succeeds.
+    pub(crate) async fn stop(&mut self) {
+        self.process.as_ref().expect("it runs").signal(Signal::TERM);
+        assert_eq!(self.wait_for_exit().await, Some(0));
+    }
+
+    pub(crate) async fn kill(&mut self) {
+        self.process.take().expect("it runs").kill().await;
+    }
+
+    /// Reads a file in `home`, such as the background process's `stdout` or `stderr`.
+    pub(crate) fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.home.path().join(name)).unwrap_or_default()
+    }
+
+    /// Runs `engram cluster LINE`, and returns its exit code and combined output.
+    pub(crate) async fn run(&self, line: &str) -> (i32, String) {
+        run_to_end(&mut self.command(line)).await
+    }
+
+    pub(crate) async fn ok(&self, line: &str) -> String {
+        let (code, text) = self.run(line).await;
+        assert_eq!(code, 0, "{line}:\n{text}");
+        text
+    }
+
+    /// Asserts that `engram cluster LINE` fails with a message.
+    pub(crate) async fn fails(&self, line: &str, message: &str) {
+        let (code, text) = self.run(line).await;
+        assert!(code != 0 && text.contains(message), "{line}: no {message:?} in:\n{text}");
+    }
+
+    /// Runs `engram ctl LINE` as the store's administrator, and asserts that it succeeds.
+    pub(crate) async fn ctl(&self, line: &str) -> String {
+        let (code, text) = self.ctl_as("store-admin.pem", line).await;
+        assert_eq!(code, 0, "ctl {line}:\n{text}");
+        text
+    }
+
+    /// Runs `engram ctl LINE` with a certificate from `pki/`.
+    pub(crate) async fn ctl_as(&self, pem: &str, line: &str) -> (i32, String) {
+        let line = format!(
+            "ctl --endpoints=https://{}:{} --cacert=store-ca.crt --cert={pem} --key={pem} \
+             --command-timeout=30s {line}",
+            self.address,
+            self.port + 1
+        );
+        let mut command = support::command(engram(), &line.split_whitespace().collect::<Vec<_>>());
+        run_to_end(command.current_dir(self.folder().join("pki"))).await
+    }
+
+    /// Returns the numbers of voters and of learners.
+    pub(crate) async fn count_members(&self) -> (usize, usize) {
+        let list = self.ctl("member list -w json").await;
+        let learners = list.matches(r#""isLearner":true"#).count();
+        (list.matches("peerURLs").count() - learners, learners)
+    }
+
+    pub(crate) fn kubectl(&self) -> Kubectl {
+        Kubectl::find(&self.folder().join("kubeconfig"))
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let mut command = support::command(engram(), &["cluster"]);
+        command.args(line.split_whitespace()).env("ENGRAM_CLUSTER_DIR", self.folder());
+        command.envs(self.environment.clone()).current_dir(self.home.path());
+        command
+    }
+}
+
+impl Drop for TestServer {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = self.read("stderr");
+            let lines: Vec<&str> = log.lines().collect();
+            let last = lines[lines.len().saturating_sub(15)..].join("\n");
+            eprintln!("The log of {} ends with:\n{last}", self.name);
+        }
+    }
+}
+
+async fn run_to_end(command: &mut Command) -> (i32, String) {
+    let output = tokio::time::timeout(TIMEOUT, command.output()).await;
+    let output = output.unwrap_or_else(|_| panic!("{command:?} hangs")).expect("it runs");
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    (output.status.code().unwrap_or(-1), text)
+}
