@@ -234,6 +234,21 @@ get_last_release() {
   provides "$home/engram"
 }
 
+# Unpacks the packages, and those of their dependencies that this machine lacks, for an overlay on /usr and /etc.
+get_firewalls() {
+  local home=$cache/firewalls package missing
+  empty_folder "$home"
+  mkdir -p "$home"/root/usr/{bin,sbin,lib}
+  ln -s usr/{bin,sbin,lib} "$home/root"
+  unpack_deb "$home/package" ufw
+  missing=$(apt-get install --simulate --reinstall --no-install-recommends nftables ufw firewalld dbus ethtool | awk '/^Inst/ {print $2}')
+  for package in $missing; do
+    unpack_deb "$home/package" "$package"
+    tar -C "$home/package" -c . | tar -C "$home/root" -x --keep-directory-symlink
+  done
+  provides "$home/root/usr/sbin/firewalld"
+}
+
 get_prometheus() {
   unpack_deb "$cache/prometheus" prometheus
   provides "$cache/prometheus/usr/bin/prometheus"
