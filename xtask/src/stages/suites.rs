@@ -112,6 +112,11 @@ pub(crate) const SUITES: &[Suite] = &[
         .in_release(),
     on_nodes("packages, image", 2, "jepsen-like-tests/packages/image.sh").in_release(),
     on_nodes("packages, nodes", 5, "jepsen-like-tests/packages/nodes.sh").in_release(),
+    script("packages, cluster", 8, "jepsen-like-tests/packages/cluster.sh")
+        .needs("root, node, node-package, debian-system")
+        .in_release(),
+    script("packages, cgroup v2", 12, "jepsen-like-tests/packages/cgroup-v2.sh")
+        .needs("root, node, node-package, containerd-2, qemu"),
     script("cargo install", 30, "jepsen-like-tests/packages/cargo-install.sh")
         .needs("root, kubectl"),
     kubernetes("extreme values, 1 of 3", 30, "extremes --shard 1/3")
@@ -150,6 +155,8 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("controllers with faults", 30, "controllers --faults --random 40 --timeout 150"),
     on_nodes("one node", 6, "jepsen-like-tests/cluster/node/one-machine.sh"),
     on_nodes("two nodes", 6, "jepsen-like-tests/cluster/node/two-machines.sh"),
+    script("node and machine", 5, "jepsen-like-tests/cluster/node/host.sh")
+        .needs("root, node, containerd-2, last-release"),
     on_nodes("node faults", 10, "jepsen-like-tests/cluster/node/faults.sh"),
     on_nodes("node footprint", 4, "jepsen-like-tests/cluster/node/footprint.sh").on_release_build(),
     on_nodes("containers", 1, "jepsen-like-tests/cluster/node/sample.sh").whole_in_test(),
