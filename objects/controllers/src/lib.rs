@@ -15,6 +15,7 @@ pub mod autoscaling;
 pub mod batch;
 pub mod core;
 pub mod joining;
+pub mod manifests;
 pub mod migration;
 pub mod network;
 pub mod node;
