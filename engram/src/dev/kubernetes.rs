@@ -109,7 +109,7 @@ impl Kubernetes {
         create_storage_class(&kubeconfig).await?;
         let node = {
             let _threads = self.threads.0.as_ref().map(Runtime::enter);
-            NodeTask::start(host, Enrolment::Administrator(kubeconfig, Some(pod_range)))
+            NodeTask::start(host, Enrolment::Administrator(kubeconfig, vec![pod_range]))
         };
         self.node.insert(node).ready().await
     }

@@ -1,17 +1,16 @@
 //! Maintains a running node: its pod network, the pause image and the directories for volume
 //! claims. Reports problems with the machine as events.
 
-use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use controllers::joining::{ClusterApi, NodeSummary, NodeWatch};
 use controllers::storage::folders;
 use tokio::sync::mpsc;
 
 use super::containers;
-use super::enrolment::{CLIENT_CERTIFICATE, KUBECONFIG, copy_client_certificate};
+use super::enrolment::KUBECONFIG;
 use super::host::NodeHost;
 use super::network::PodNetwork;
 use super::routes::ClusterRanges;
@@ -25,8 +24,6 @@ pub(super) struct NodeAgent<'a> {
     host: &'a NodeHost,
     api: ClusterApi,
     watch: NodeWatch,
-    /// The client certificate that `api` presents.
-    certificate: Vec<u8>,
     ranges: ClusterRanges,
     network: Option<PodNetwork>,
     /// The error from applying `network`, if that failed.
@@ -34,13 +31,13 @@ pub(super) struct NodeAgent<'a> {
 }
 
 impl<'a> NodeAgent<'a> {
-    /// Connects to the API server as the node. *Errors*: the kubelet has no valid certificate yet,
-    /// or the API server does not respond.
+    /// Connects to the API server as the node. *Errors*: the API server does not respond.
     pub(super) async fn connect(host: &'a NodeHost) -> Result<Self> {
-        let certificate = fs::read(host.path(CLIENT_CERTIFICATE))?;
         let api = node_api(host).await?;
-        let ranges =
-            ClusterRanges { pods: api.pod_range().await?, services: api.service_range().await? };
+        let services = api.service_ranges().await?.into_iter().find(|it| !it.is_v6());
+        let services = services.context("the cluster has no IPv4 range for Services")?;
+        let pods = api.pod_ranges().await?.into_iter().find(|it| !it.is_v6());
+        let ranges = ClusterRanges { pods, services };
         let watch = NodeWatch::start(&api);
         let volumes = Path::new(&host.data_dir).join("volumes");
         tokio::spawn(folders::serve_node(
@@ -49,7 +46,7 @@ impl<'a> NodeAgent<'a> {
             volumes,
             watch.shutdown(),
         ));
-        Ok(Self { host, api, watch, certificate, ranges, network: None, network_fault: None })
+        Ok(Self { host, api, watch, ranges, network: None, network_fault: None })
     }
 
     pub(super) fn own_node(&self) -> Option<NodeSummary> {
@@ -92,7 +89,8 @@ impl<'a> NodeAgent<'a> {
 
     async fn check(&mut self) {
         self.network = None;
-        if let Ok(Some(pods)) = self.api.pod_range().await {
+        if let Some(pods) = self.api.pod_ranges().await.into_iter().flatten().find(|it| !it.is_v6())
+        {
             self.ranges.pods = Some(pods);
         }
         if let Ok(Some(fault)) = self.api.check_clock_skew(CLOCK_DIFFERENCE_SECONDS_MAX).await {
@@ -105,11 +103,6 @@ impl<'a> NodeAgent<'a> {
         if let Some(other) = self.own_node().and_then(|it| it.address).filter(|it| *it != own) {
             let text = format!("the machines at {own} and {other} both use this name: stop one");
             self.warn("NodeNameTaken", text);
-        }
-        if fs::read(self.host.path(CLIENT_CERTIFICATE)).is_ok_and(|it| it != self.certificate)
-            && let Ok(renewed) = Self::connect(self.host).await
-        {
-            *self = renewed;
         }
     }
 
@@ -126,9 +119,6 @@ pub(super) async fn last_ready_time(host: &NodeHost) -> Option<i64> {
     api.node(&host.name).await.ok()??.ready_at
 }
 
-/// Connects with the kubelet's current certificate, and copies that certificate for kube-proxy and
-/// CoreDNS.
 async fn node_api(host: &NodeHost) -> Result<ClusterApi> {
-    copy_client_certificate(host)?;
-    Ok(ClusterApi::new(&fs::read_to_string(host.path(KUBECONFIG))?).await?)
+    Ok(ClusterApi::open(Path::new(&host.path(KUBECONFIG)), None).await?)
 }

@@ -41,7 +41,6 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
     let mut args = vec![
         "kubelet".to_owned(),
         format!("--config={}", host.write("kubelet.json", &format!("{settings:#}\n"))?),
-        format!("--bootstrap-kubeconfig={}", host.path("bootstrap.kubeconfig")),
         format!("--kubeconfig={}", host.path("kubelet.kubeconfig")),
         format!("--cert-dir={}", host.path("pki")),
         format!("--root-dir={}", kubelet_folder::path(host)),

@@ -67,6 +67,13 @@ impl NodeHost {
     }
 }
 
+/// Checks the machine's programs, and returns its name and address as a node. Changes nothing.
+pub(super) fn identify(data_dir: &Path, flags: &HostFlags) -> Result<(String, Ipv4Addr)> {
+    programs::check(flags)?;
+    let name = resolve_name(&data_dir.to_string_lossy(), flags.node_name.as_deref())?;
+    Ok((name, resolve_address(flags.node_ip)?))
+}
+
 fn lock() -> Result<File> {
     // Containers with user namespaces must be able to traverse the run directory.
     let created = DirBuilder::new().recursive(true).mode(0o711).create(RUN_FOLDER);

@@ -1,9 +1,8 @@
 //! Starts and stops a node.
 //!
-//! Order of the start: credentials, bridge, containerd and kubelet; then CoreDNS, once the kubelet
-//! has its certificate; then the network and kube-proxy, once the node has a pod range. Order of
-//! the shutdown: the kubelet first, because it would restart containers; containerd after its
-//! containers.
+//! Order of the start: client certificate, balancer, bridge, containerd, kubelet and CoreDNS; then
+//! the network and kube-proxy, once the node has a pod range. Order of the shutdown: the kubelet
+//! first, because it would restart containers; containerd after its containers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +15,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::agent::{NodeAgent, last_ready_time};
-use super::enrolment::{CLIENT_CERTIFICATE, Enrolment, SERVING_CERTIFICATE};
+use super::certificates::SERVING_CERTIFICATE;
+use super::enrolment::{Enrolment, PROGRESS_INTERVAL};
 use super::host::{NodeHost, OWNER_FILE, write_private};
 use super::supervisor::Supervisor;
 use super::{configuration, containers, firewall, kubelet_folder, mounts, network};
@@ -24,8 +24,6 @@ use crate::help;
 use crate::system::{service, signals};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The interval at which a starting node reports what it is waiting for.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(20);
 const EXITS_MAX: usize = 16;
 
 /// A node that runs in the background.
@@ -69,12 +67,13 @@ async fn run(
     shutdown: CancellationToken,
 ) -> Result<()> {
     let enrolling = shutdown.run_until_cancelled(enrolment.complete(&host, shutdown.clone()));
-    let Some(()) = enrolling.await.transpose()? else { return Ok(()) };
+    let Some(link) = Box::pin(enrolling).await.transpose()? else { return Ok(()) };
     // If the previous node process was killed, its containers may be running before this kubelet
     // starts.
     let had_containers = Path::new(OWNER_FILE).exists();
     let (sender, mut exits) = mpsc::channel(EXITS_MAX);
     let (mut runtime, mut clients) = (Supervisor::new(sender.clone()), Supervisor::new(sender));
+    let linking = Box::pin(link.maintain(clients.control.clone()));
     let running = async {
         let agent = tokio::select! {
             agent = start(&host, &mut runtime, &mut clients) => agent?,
@@ -84,7 +83,11 @@ async fn run(
         agent.run(&mut exits).await;
         anyhow::Ok(())
     };
-    let outcome = shutdown.run_until_cancelled(Box::pin(running)).await.unwrap_or(Ok(()));
+    let outcome = tokio::select! {
+        outcome = Box::pin(running) => outcome,
+        Err(error) = linking => Err(error),
+        () = shutdown.cancelled() => Ok(()),
+    };
     let has_containers = had_containers || !clients.is_empty();
     clients.stop().await;
     // The next process adopts the containers. systemd also repeats a start that has failed.
@@ -117,9 +120,6 @@ async fn start<'a>(
     containers::ensure_pause_image(host).await?;
     let old_report = last_ready_time(host).await;
     clients.start(host, configuration::kubelet(host)?);
-    while !Path::new(&host.path(CLIENT_CERTIFICATE)).exists() {
-        progress.wait_for("its client certificate: see `kubectl get csr`").await;
-    }
     let mut agent = loop {
         match NodeAgent::connect(host).await {
             Ok(agent) => break agent,

@@ -6,6 +6,7 @@
 //! restarted. Must not know: which control plane it joins.
 
 mod agent;
+mod certificates;
 mod cgroups;
 mod configuration;
 mod containers;
@@ -15,6 +16,7 @@ mod flags;
 mod host;
 mod kubelet_folder;
 mod lifecycle;
+mod link;
 mod mounts;
 mod network;
 mod programs;
@@ -85,15 +87,11 @@ async fn serve(command: NodeCommand) -> Result<()> {
         .map(|text| text.parse::<JoinToken>())
         .transpose()
         .map_err(|it| anyhow!("{it}"))?;
-    let enrolment = match (command.kubeconfig, command.join, token) {
-        (Some(path), ..) => Enrolment::Administrator(path, command.pod_range),
-        (None, server, _) if enrolment::has_joined(&command.data_dir) => Enrolment::Member(server),
-        (None, Some(server), Some(token)) => Enrolment::discover(&server, token).await?,
-        _ => bail!(
-            "{} holds no node yet: give --join URL and --token TOKEN, or --kubeconfig FILE",
-            command.data_dir.display()
-        ),
+    let enrolment = match command.kubeconfig {
+        Some(path) => Enrolment::Administrator(path, Vec::from_iter(command.pod_range)),
+        None => Enrolment::Worker(command.join, token),
     };
+    enrolment.check(&command.data_dir, &command.host).await?;
     let host = Arc::new(NodeHost::claim(&command.data_dir, command.host)?);
     logging::start("info", LogFormat::Json, &[host.path("logs/engram.log")])?;
     let mut signals = ShutdownSignals::with_restart().context("cannot listen for signals")?;

@@ -3,6 +3,7 @@
 //! Invariants: a supervised program exits when this process does; its log is bounded in size, and a
 //! full disk does not block the program.
 
+use std::collections::HashMap;
 use std::io::{BufRead as _, BufReader, PipeReader, PipeWriter, Read as _, Write as _};
 use std::path::Path;
 use std::process::Stdio;
@@ -12,7 +13,7 @@ use anyhow::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use server::config::LogRotation;
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -26,6 +27,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const LINE_BYTES_MAX: u64 = 16 << 10;
 const LAST_LINE_CHARS_MAX: usize = 500;
+const REQUESTS_MAX: usize = 4;
 const ROTATION: LogRotation = LogRotation {
     bytes_max: 10 << 20,
     age_days_max: 0,
@@ -41,21 +43,59 @@ pub(super) struct Supervisor {
     exits: mpsc::Sender<String>,
     shutdown: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
+    pub(super) control: ProgramControl,
+}
+
+/// A handle for restarting and signalling programs by name. It ignores a program that has not been
+/// started yet, and is cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct ProgramControl(watch::Sender<HashMap<String, mpsc::Sender<ProgramRequest>>>);
+
+enum ProgramRequest {
+    /// Restarts the program, and drops the sender once the old process has exited.
+    Restart(oneshot::Sender<()>),
+    Signal(Signal),
+}
+
+impl ProgramControl {
+    /// Restarts a program without reporting its exit, and waits until the old process has exited.
+    pub(super) async fn restart(&self, program: &str) {
+        let (sender, exited) = oneshot::channel();
+        self.send(program, ProgramRequest::Restart(sender));
+        drop(exited.await);
+    }
+
+    pub(super) fn signal(&self, program: &str, signal: Signal) {
+        self.send(program, ProgramRequest::Signal(signal));
+    }
+
+    fn send(&self, program: &str, request: ProgramRequest) {
+        // The queue fills only while the program is not running.
+        drop(self.0.borrow().get(program).map(|requests| requests.try_send(request)));
+    }
 }
 
 impl Supervisor {
     pub(super) fn new(exits: mpsc::Sender<String>) -> Self {
-        Self { exits, shutdown: CancellationToken::new(), tasks: Vec::new() }
+        Self {
+            exits,
+            shutdown: CancellationToken::new(),
+            tasks: Vec::new(),
+            control: ProgramControl::default(),
+        }
     }
 
     pub(super) fn start(&mut self, host: &NodeHost, args: Vec<String>) {
         let log = host.path(&format!("logs/{}.log", args[0]));
         let (exits, shutdown) = (self.exits.clone(), self.shutdown.clone());
+        let (sender, mut requests) = mpsc::channel(REQUESTS_MAX);
+        self.control.0.send_modify(|all| drop(all.insert(args[0].clone(), sender)));
         self.tasks.push(tokio::spawn(async move {
             let mut backoff = BACKOFF_MIN;
             while !shutdown.is_cancelled() {
                 let began = Instant::now();
-                let Some(end) = run_once(&args, &log, &shutdown).await.transpose() else { return };
+                let end = run_once(&args, &log, &shutdown, &mut requests).await;
+                let Some(end) = end.transpose() else { continue };
                 let end = end.unwrap_or_else(|error| error.to_string());
                 tracing::warn!(program = args[0], end, "a program of the node exited");
                 drop(exits.try_send(format!("{} exited ({end}); its log is {log}", args[0])));
@@ -80,12 +120,13 @@ impl Supervisor {
     }
 }
 
-/// Runs the program once. Returns a description of how it exited, or `None` if `shutdown` stopped
-/// it.
+/// Runs the program once. Returns a description of how it exited, or `None` if `shutdown` or a
+/// restart stopped it.
 async fn run_once(
     args: &[String],
     log: &str,
     shutdown: &CancellationToken,
+    requests: &mut mpsc::Receiver<ProgramRequest>,
 ) -> Result<Option<String>> {
     let (args, file) = (args.to_vec(), LogFile::open(Path::new(log), Some(ROTATION)).ok());
     let ((child_sender, child), (line_sender, last_line)) =
@@ -100,7 +141,20 @@ async fn run_once(
         drop(finished.blocking_recv());
     })?;
     let mut child = child.await??;
-    let Some(status) = shutdown.run_until_cancelled(child.wait()).await.transpose()? else {
+    let (status, _restart) = loop {
+        tokio::select! {
+            biased;
+            () = shutdown.cancelled() => break (None, None),
+            status = child.wait() => break (Some(status?), None),
+            Some(request) = requests.recv() => match request {
+                ProgramRequest::Restart(sender) => break (None, Some(sender)),
+                ProgramRequest::Signal(signal) => {
+                    child.id().into_iter().for_each(|pid| send_signal(pid, signal));
+                }
+            },
+        }
+    };
+    let Some(status) = status else {
         child.id().into_iter().for_each(|pid| send_signal(pid, Signal::TERM));
         if timeout(SHUTDOWN_TIMEOUT, child.wait()).await.is_err() {
             child.kill().await?;
@@ -117,6 +171,7 @@ fn spawn(args: &[String], writer: PipeWriter) -> Result<Child> {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).args(args);
     command.env_remove(notify::SOCKET_VARIABLE).env_remove("ENGRAM_JOIN_TOKEN");
+    command.env("PATH", super::programs::search_path());
     // containerd may need a proxy to pull images. The other programs only talk to the cluster.
     if args[0] != "containerd" {
         command.env("NO_PROXY", "*");
@@ -159,7 +214,8 @@ mod tests {
         let script = r#"exec >&- 2>&-; : >"$0"; while sleep 0.05; [ -e "$0" ]; do :; done"#;
         let (args, shutdown) =
             (["sh", "-c", script, &flag].map(String::from), CancellationToken::new());
-        let mut program = Box::pin(run_once(&args, &log, &shutdown));
+        let mut requests = mpsc::channel(1).1;
+        let mut program = Box::pin(run_once(&args, &log, &shutdown, &mut requests));
         let started = async {
             while !Path::new(&flag).exists() {
                 timeout(Duration::from_millis(10), &mut program).await.unwrap_err();

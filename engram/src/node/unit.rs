@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, anyhow};
 use controllers::joining::JoinToken;
 use server::version::ENGRAM_VERSION;
 
-use super::enrolment::{Enrolment, has_joined};
+use super::enrolment::Enrolment;
 use super::flags::NodeCommand;
 use super::host::write_private;
 use super::programs;
@@ -39,9 +39,8 @@ pub(super) async fn join(command: NodeCommand, args: &[OsString]) -> Result<Stri
     let (server, token) = command.join.zip(command.token).context("--join needs --token TOKEN")?;
     let parsed = token.parse::<JoinToken>().map_err(|it| anyhow!("{it}"))?;
     programs::check(&command.host)?;
-    if !has_joined(Path::new(folder)) {
-        Enrolment::discover(&server, parsed).await?;
-    }
+    let enrolment = Enrolment::Worker(Some(server.clone()), Some(parsed));
+    enrolment.check(Path::new(folder), &command.host).await?;
     start(args, &server, token.trim()).await?;
     Ok(format!(
         "engram {ENGRAM_VERSION}  node \"{}\", ready in {} ms\n\n  Logs        {folder}/node/logs\

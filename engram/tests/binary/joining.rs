@@ -1,12 +1,18 @@
 //! Tests which node names a join token may claim, and the settings that the first node publishes
 //! for other nodes.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use controllers::joining::{ClusterAdmin, ClusterApi, CredentialFiles, JoinToken};
-use kubernetes_harness::guards::signing_request;
+use controllers::joining::{
+    ClusterAdmin, ClusterApi, ControlPlaneState, CredentialFiles, JOIN_KEY_ANNOTATION, JoinToken,
+    ListedServer, OwnNode, admit_nodes,
+};
+use futures::FutureExt as _;
+use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData as _};
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::guards::GuardedServer;
 use crate::support::TIMEOUT;
@@ -14,19 +20,51 @@ use crate::support::TIMEOUT;
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const TOKEN_LIFE: Duration = Duration::from_secs(600);
 
-/// Requests a client certificate for a node with a token, as a kubelet does.
-async fn request(admin: &ClusterAdmin, token: &JoinToken, name: &str, node: &str) {
+/// Returns a node's certificate request as base64-encoded PEM.
+fn encode_request(node: &str, names: &[&str], key: &KeyPair) -> String {
+    let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
+    let mut params = CertificateParams::new(names).expect("valid names");
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
+    params.distinguished_name.push(DnType::CommonName, format!("system:node:{node}"));
+    let pem = params.serialize_request(key).and_then(|it| it.pem()).expect("a request");
+    let armored = credentials::pem::encode("FILE", pem.as_bytes());
+    armored.lines().filter(|line| !line.starts_with('-')).collect()
+}
+
+/// Admits nodes as a server of `engram cluster` does, until the guard is dropped.
+fn admit(server: &GuardedServer, state: &watch::Sender<ControlPlaneState>) -> DropGuard {
+    let (state, shutdown) = (state.clone(), CancellationToken::new());
+    let source = Arc::new(move || std::future::ready(Ok(state.borrow().clone())).boxed());
+    tokio::spawn(admit_nodes(
+        server.api.kubeconfig.clone(),
+        vec![],
+        None,
+        source,
+        shutdown.clone(),
+    ));
+    shutdown.drop_guard()
+}
+
+fn listed(name: &str, number: u8) -> ListedServer {
+    ListedServer { name: name.to_owned(), address: ([192, 0, 2, number], 6443).into() }
+}
+
+/// Requests a client certificate for a node with a token, and returns the hash of its key.
+async fn request(admin: &ClusterAdmin, token: &JoinToken, name: &str, node: &str) -> String {
+    let key = KeyPair::generate().expect("a key");
     let kubeconfig = admin.endpoint.kubeconfig(&json!({"token": token.bearer()}));
     let api = ClusterApi::new(&kubeconfig).await.expect("a client");
     let object = json!({"metadata": {"name": name}, "spec": {
         "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
         "usages": ["digital signature", "client auth"],
-        "request": signing_request(node).expect("a request"),
+        "request": encode_request(node, &[], &key),
     }});
     let created = programs::pause::until("the request is created", TIMEOUT, async || {
         api.create(REQUESTS, &object).await.map_err(|error| error.to_string())
     });
     created.await.expect("the token may request certificates");
+    credentials::digest::sha256_hex(&key.subject_public_key_info())
 }
 
 #[tokio::test]
@@ -34,13 +72,10 @@ async fn join_token_is_approved_only_for_a_node_name_that_is_not_in_use() {
     let server = GuardedServer::start().await;
     let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
     admin.prepare().await.expect("the roles");
-    let own = admin.create_token(TOKEN_LIFE).await.expect("a token");
     let other = admin.create_token(TOKEN_LIFE).await.expect("a token");
     let shutdown = CancellationToken::new();
-    let first_node = ("one", [192, 0, 2, 1].into());
-    let service_range = "admin GET /apis/networking.k8s.io/v1/servicecidrs/kubernetes";
-    server.expect(service_range, &Value::Null, 200, "").await;
-    admin.start_approvers(first_node, &own, shutdown.clone()).await.expect("they start");
+    let first_node = OwnNode { name: "one".to_owned(), address: [192, 0, 2, 1].into() };
+    admin.start_approvers(Some(first_node), None, shutdown.clone());
     server.expect("admin POST /api/v1/nodes", &json!({"metadata": {"name": "two"}}), 201, "").await;
     let get = async |name: &str, text: &str| {
         server.expect(&format!("admin GET {REQUESTS}/{name}"), &Value::Null, 200, text).await
@@ -52,9 +87,7 @@ async fn join_token_is_approved_only_for_a_node_name_that_is_not_in_use() {
         request(&admin, &other, name, node).await;
     }
     request(&admin, &other, "free", "three").await;
-    request(&admin, &own, "own", "one").await;
     get("free", "Approved").await;
-    get("own", "Approved").await;
     for name in ["first", "taken"] {
         let (events, advice) = ("admin GET /api/v1/events", format!("certificate approve {name}"));
         server.expect(events, &Value::Null, 200, &advice).await;
@@ -63,10 +96,90 @@ async fn join_token_is_approved_only_for_a_node_name_that_is_not_in_use() {
         assert!(!get(name, "").await.contains("Approved"), "{name}");
     }
 
+    // Only the machine with the Node's join key gets its name again.
+    let digest = request(&admin, &other, "again", "two").await;
+    admin.api.annotate("two", JOIN_KEY_ANNOTATION, &digest).await.expect("annotated");
+    request(&admin, &other, "stranger", "two").await;
+    get("again", "Approved").await;
+    server.expect("admin GET /api/v1/events", &Value::Null, 200, "approve stranger").await;
+    assert!(!get("stranger", "").await.contains("Approved"));
+
     // A reinstalled machine joins once its former Node is deleted.
     server.expect("admin DELETE /api/v1/nodes/two", &Value::Null, 200, "").await;
     get("taken", "Approved").await;
     shutdown.cancel();
+}
+
+#[tokio::test]
+async fn worker_gets_no_certificate_for_a_server_that_was_added_later() {
+    let server = GuardedServer::start().await;
+    let get = async |path: &str, text: &str| {
+        server.expect(&format!("admin GET {path}"), &Value::Null, 200, text).await
+    };
+    let request_serving = async |node: &str, address: &str| {
+        let status = json!({"addresses": [{"type": "InternalIP", "address": address}]});
+        let object = json!({"metadata": {"name": node}, "status": status});
+        server.expect("admin POST /api/v1/nodes", &object, 201, "").await;
+        let object = json!({"metadata": {"name": node}, "spec": {
+            "signerName": "kubernetes.io/kubelet-serving",
+            "usages": ["digital signature", "server auth"],
+            "request": encode_request(node, &[node, address], &KeyPair::generate().expect("a key")),
+        }});
+        server.expect(&format!("system:node:{node} POST {REQUESTS}"), &object, 201, "").await;
+    };
+    let state = watch::Sender::new(ControlPlaneState::default());
+    let _admitting = admit(&server, &state);
+    request_serving("early", "192.0.2.10").await;
+    get(&format!("{REQUESTS}/early"), "Approved").await;
+
+    state.send_modify(|it| {
+        it.servers = vec![listed("two", 2), listed("three", 3)];
+        it.other_names = ["API.example", "*.lb.example", "192.0.2.99"].map(String::from).into();
+    });
+    let denied = [("two", 11), ("a", 2), ("b", 99), ("api.example", 12), ("c.lb.example", 13)];
+    for (node, number) in denied {
+        request_serving(node, &format!("192.0.2.{number}")).await;
+    }
+    for (node, _) in &denied[1..] {
+        get("/api/v1/events", &format!("the signing request {node} has")).await;
+    }
+    let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
+    let token = admin.create_token(TOKEN_LIFE).await.expect("a token");
+    request(&admin, &token, "three", "three").await;
+    get("/api/v1/events", "certificate approve three").await;
+    request_serving("late", "fd00::14").await;
+    get(&format!("{REQUESTS}/late"), "Approved").await;
+    assert_eq!(get(REQUESTS, "").await.matches("AutoApproved").count(), 2);
+}
+
+#[tokio::test]
+async fn cluster_info_follows_the_server_with_the_newest_keys() {
+    const GET: &str = "system:node:a GET /api/v1/namespaces/kube-public/configmaps/cluster-info";
+    let server = GuardedServer::start().await;
+    let state = |name: &str, generation| {
+        let (servers, ca_bundle) = (vec![listed(name, 1)], name.to_owned());
+        watch::Sender::new(ControlPlaneState {
+            servers,
+            ca_bundle,
+            generation,
+            other_names: vec![],
+        })
+    };
+    let _behind = admit(&server, &state("behind", 1));
+    server.expect(GET, &Value::Null, 200, "behind").await;
+    let ahead = state("ahead", 2);
+    let _ahead = admit(&server, &ahead);
+    server.expect(GET, &Value::Null, 200, "ahead").await;
+    let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
+    for count in 2..5 {
+        ahead.send_modify(|it| it.servers.push(listed("added", count)));
+        let published = programs::pause::until("the server is listed", TIMEOUT, async || {
+            let (list, cas) = admin.api.cluster_info().await.expect("read").expect("published");
+            assert_eq!(cas.ca_pem().as_deref(), Some(&b"ahead"[..]));
+            (list.servers.len() == usize::from(count)).then_some(()).ok_or(format!("{list:?}"))
+        });
+        published.await.expect("cluster-info is updated");
+    }
 }
 
 #[tokio::test]
@@ -92,11 +205,11 @@ async fn nodes_can_read_the_published_pod_range_but_not_change_it() {
     let server = GuardedServer::start().await;
     let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
     admin.prepare().await.expect("the roles");
-    assert_eq!(admin.api.pod_range().await.expect("a response"), None);
+    assert_eq!(admin.api.pod_ranges().await.expect("a response"), []);
     for text in ["10.244.0.0/16", "10.240.0.0/12"] {
         let range = text.parse().expect("a range");
-        admin.publish_pod_range(range).await.expect("published");
-        assert_eq!(admin.api.pod_range().await.expect("a response"), Some(range));
+        admin.publish_pod_ranges(&[range]).await.expect("published");
+        assert_eq!(admin.api.pod_ranges().await.expect("a response"), [range]);
         server.expect(&format!("system:node:two GET {PATH}"), &Value::Null, 200, text).await;
     }
     let change = json!({"data": {"range": "0.0.0.0/0"}});

@@ -43,6 +43,7 @@ async fn invalid_node_flags_are_reported() {
         ("node", "give --join URL and --token TOKEN"),
         ("node --join http://127.0.0.1:1", "a URL such as https://"),
         ("node --join https://127.0.0.1:1 --token abc", "the token is invalid"),
+        ("node --join https://127.0.0.1:1 --token server.a.b", "this is a server's token"),
         ("node --node-name ../Big", "a DNS name in lower case"),
         ("node --proxy-mode fast", "iptables, ipvs"),
         ("node token --ttl 0", "at least 10s"),

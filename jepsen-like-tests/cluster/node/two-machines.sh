@@ -87,7 +87,7 @@ check_refusals
 join_node two
 holds_now "the second node is ready" prints '^two *Ready' kubectl get nodes
 holds_now "it asked for its client certificate with a token" \
-  test "$(kubectl get csr | grep -c 'client-kubelet *system:bootstrap:.*Issued')" = 2
+  test "$(kubectl get csr | grep -c 'client-kubelet *system:bootstrap:.*Issued')" = 1
 holds_now "it asked for its serving certificate as a node" prints 'kubelet-serving *system:node:two.*Issued' kubectl get csr
 for machine in one two; do load_image "$(busybox_image)" $machine; done
 check_network

@@ -1,24 +1,25 @@
 //! The administrator's part of joining nodes: creating RBAC rules, publishing the CA, and issuing
 //! tokens.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use controller_runtime::clock::Clock;
-use controller_runtime::connect::{ConnectError, connect_directly};
+use controller_runtime::connect::ConnectError;
 use controller_runtime::context::{Context, ContextOptions};
 use credentials::digest::sha256_hex;
 use jiff::Timestamp;
-use k8s_openapi::ByteString;
 use kube::config::Kubeconfig;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::api::{ClusterApi, ClusterEndpoint, JoinError, POD_RANGE, PUBLIC_CONFIG_MAPS};
-use super::discovery::{CLUSTER_INFO, joining_disabled_error, verified_ca};
-use super::join_approver::{self, OwnNode, TOKEN_GROUP};
+use super::cluster_info::CLUSTER_INFO;
+use super::control_plane::{ControlPlaneSource, ControlPlaneState};
+use super::discovery::{joining_disabled_error, verified_ca};
+use super::join_approver::{self, TOKEN_GROUP};
 use super::serving_approver;
 use super::token::JoinToken;
 use crate::network::ip_range::IpRange;
@@ -33,6 +34,36 @@ const RBAC_COLLECTIONS: [&str; 4] = [
     "namespaces/kube-public/rolebindings",
 ];
 
+/// The node on the administrator's machine. It may share the names and addresses of an API server,
+/// and no join token can claim its name.
+#[derive(Debug, Clone)]
+pub struct OwnNode {
+    /// The node's name.
+    pub name: String,
+    /// The only address for which the node is trusted, regardless of what its Node reports.
+    pub address: IpAddr,
+}
+
+/// The facts from which the approvers decide.
+#[derive(Clone)]
+pub(super) struct ApproverSettings {
+    pub(super) own_node: Option<OwnNode>,
+    /// The host in the administrator's kubeconfig.
+    host: String,
+    source: Option<ControlPlaneSource>,
+}
+
+impl ApproverSettings {
+    pub(super) async fn read_control_plane(&self) -> Result<ControlPlaneState, JoinError> {
+        let mut state = match &self.source {
+            Some(source) => source().await?,
+            None => ControlPlaneState::default(),
+        };
+        state.other_names.push(self.host.clone());
+        Ok(state)
+    }
+}
+
 /// A connection to a cluster with administrator permissions.
 pub struct ClusterAdmin {
     /// The API client, authenticated as the administrator.
@@ -42,14 +73,15 @@ pub struct ClusterAdmin {
 }
 
 impl ClusterAdmin {
-    /// Reads a kubeconfig file. No connection is opened yet.
+    /// Reads a kubeconfig file, and follows the renewal of its certificates. No connection is
+    /// opened yet.
     pub async fn open(path: &Path) -> Result<Self, JoinError> {
         let kubeconfig = Kubeconfig::read_from(path).map_err(ConnectError::from)?;
         let endpoint = current_endpoint(&kubeconfig).ok_or_else(|| {
             let path = path.display();
             JoinError::Input(format!("{path} has no current cluster with a readable CA"))
         })?;
-        Ok(Self { api: ClusterApi(connect_directly(kubeconfig).await?), endpoint })
+        Ok(Self { api: ClusterApi::open(path, None).await?, endpoint })
     }
 
     /// Creates the RBAC objects for nodes and the `cluster-info` ConfigMap, if they are missing.
@@ -78,9 +110,13 @@ impl ClusterAdmin {
         if rules.len() == count { Ok(()) } else { self.api.replace(path, &role).await }
     }
 
-    /// Publishes the cluster's pod address range. Nodes add no routes outside this range.
-    pub async fn publish_pod_range(&self, range: IpRange) -> Result<(), JoinError> {
-        let object = json!({"metadata": {"name": POD_RANGE}, "data": {"range": range.to_string()}});
+    /// Publishes the cluster's pod address ranges. Nodes add no routes outside these ranges.
+    pub async fn publish_pod_ranges(&self, ranges: &[IpRange]) -> Result<(), JoinError> {
+        let Some(first) = ranges.iter().min_by_key(|range| range.is_v6()) else { return Ok(()) };
+        let all: Vec<String> = ranges.iter().map(IpRange::to_string).collect();
+        // Nodes of earlier releases read only the IPv4 range.
+        let data = json!({"range": first.to_string(), "ranges": all.join(",")});
+        let object = json!({"metadata": {"name": POD_RANGE}, "data": data});
         self.api.create(PUBLIC_CONFIG_MAPS, &object).await?;
         self.api.replace(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}"), &object).await
     }
@@ -122,39 +158,20 @@ impl ClusterAdmin {
         Err(JoinError::Input(text.to_owned()))
     }
 
-    /// Starts background tasks that approve kubelet certificates until shutdown. The given name and
-    /// address identify the node on this machine, which joins with `own_token`.
-    pub async fn start_approvers(
+    /// Starts background tasks that approve kubelet certificates until shutdown. Without a
+    /// `source`, only the kubeconfig and the `kubernetes` Service identify the API servers.
+    pub fn start_approvers(
         &self,
-        (own_node, own_address): (&str, Ipv4Addr),
-        own_token: &JoinToken,
+        own_node: Option<OwnNode>,
+        source: Option<ControlPlaneSource>,
         shutdown: CancellationToken,
-    ) -> Result<(), JoinError> {
+    ) {
         let server: http::Uri = self.endpoint.server.parse().unwrap_or_default();
         let host = server.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-        let mut ranges = vec![self.api.service_range().await?, IpAddr::V4(own_address).into()];
-        ranges.extend(host.parse::<IpAddr>().map(IpRange::from));
-        ranges.extend(self.server_addresses().await?.into_iter().map(IpRange::from));
-        let own_node = own_node.to_owned();
-        let token_user = format!("system:bootstrap:{}", own_token.id);
-        let own = OwnNode { name: own_node.clone(), token_user };
-        let names = serving_approver::ServerNames { own_node, own_address, host, ranges };
+        let settings = ApproverSettings { own_node, host, source };
         let context = Context::new(self.api.0.clone(), ContextOptions::default(), shutdown);
-        tokio::spawn(join_approver::run(context.clone(), own));
-        tokio::spawn(serving_approver::run(context, names));
-        Ok(())
-    }
-
-    /// Returns the addresses that the API servers advertise.
-    async fn server_addresses(&self) -> Result<Vec<IpAddr>, JoinError> {
-        let path = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes";
-        let slice = match self.api.get(path).await {
-            Err(JoinError::Rejected(404, _)) => Value::Null,
-            slice => slice?,
-        };
-        let endpoints = slice["endpoints"].as_array().into_iter().flatten();
-        let addresses = endpoints.filter_map(|it| it["addresses"].as_array()).flatten();
-        Ok(addresses.filter_map(|address| address.as_str()?.parse().ok()).collect())
+        tokio::spawn(join_approver::run(context.clone(), settings.clone()));
+        tokio::spawn(serving_approver::run(context, settings));
     }
 }
 
@@ -163,9 +180,9 @@ fn current_endpoint(kubeconfig: &Kubeconfig) -> Option<ClusterEndpoint> {
     let context = kubeconfig.contexts.iter().find(|it| it.name == *current)?.context.as_ref()?;
     let entry = kubeconfig.clusters.iter().find(|it| it.name == context.cluster)?;
     let cluster = entry.cluster.as_ref()?;
-    let ca_data = cluster.certificate_authority_data.clone().or_else(|| {
-        let pem = std::fs::read(cluster.certificate_authority.as_ref()?).ok()?;
-        json!(ByteString(pem)).as_str().map(str::to_owned)
-    })?;
-    Some(ClusterEndpoint { server: cluster.server.clone()?, ca_data })
+    let server = cluster.server.clone()?;
+    if let Some(ca_data) = cluster.certificate_authority_data.clone() {
+        return Some(ClusterEndpoint { server, ca_data });
+    }
+    Some(ClusterEndpoint::new(server, std::fs::read(cluster.certificate_authority.as_ref()?).ok()?))
 }

@@ -2,10 +2,13 @@
 
 use std::error::Error;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
 use controller_runtime::clock::Clock;
-use controller_runtime::connect::{ConnectError, ResponseBytesMax, connect_directly};
+use controller_runtime::connect::{
+    ConnectError, ResponseBytesMax, connect_directly, connect_following,
+};
 use http::{Method, Request, header};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
@@ -48,6 +51,13 @@ pub enum JoinError {
     Input(String),
 }
 
+impl JoinError {
+    /// Returns whether the same request may succeed later, or on another server.
+    pub fn is_temporary(&self) -> bool {
+        matches!(self, Self::Unreachable(_) | Self::Rejected(429 | 500.., _))
+    }
+}
+
 impl From<ConnectError> for JoinError {
     fn from(error: ConnectError) -> Self {
         Self::Input(error.to_string())
@@ -64,6 +74,22 @@ pub struct ClusterEndpoint {
 }
 
 impl ClusterEndpoint {
+    /// Returns the endpoint for a URL and the content of a CA file.
+    pub fn new(server: String, ca_pem: Vec<u8>) -> Self {
+        let ca_data = json!(k8s_openapi::ByteString(ca_pem));
+        Self { server, ca_data: ca_data.as_str().unwrap_or_default().to_owned() }
+    }
+
+    /// Like [`Self::kubeconfig`], for a server whose certificate is valid for `server_name`
+    /// instead of the host in its URL.
+    pub fn kubeconfig_for_name(&self, server_name: &str, user: &Value) -> String {
+        let cluster = json!({
+            "server": self.server, "certificate-authority-data": self.ca_data,
+            "tls-server-name": server_name,
+        });
+        kubeconfig(&cluster, user)
+    }
+
     /// Returns the text of a kubeconfig for this cluster with the given user entry.
     pub fn kubeconfig(&self, user: &Value) -> String {
         kubeconfig(
@@ -105,6 +131,13 @@ impl ClusterApi {
         Ok(Self(connect_directly(kubeconfig).await?))
     }
 
+    /// Builds a client that follows the certificates in a kubeconfig file. `server` overrides the
+    /// address in that file.
+    pub async fn open(path: &Path, server: Option<&str>) -> Result<Self, JoinError> {
+        let text = json!(Kubeconfig::read_from(path).map_err(ConnectError::from)?).to_string();
+        Ok(Self(connect_following(Some(path), &text, server, |_| None).await?.0))
+    }
+
     /// Fetches the node with this name, if it exists.
     pub async fn node(&self, name: &str) -> Result<Option<NodeSummary>, JoinError> {
         match self.get(&format!("/api/v1/nodes/{name}")).await {
@@ -116,27 +149,25 @@ impl ClusterApi {
         }
     }
 
-    /// Fetches the cluster's first IPv4 range of Service addresses.
-    pub async fn service_range(&self) -> Result<IpRange, JoinError> {
+    /// Fetches the cluster's default ranges of Service addresses.
+    pub async fn service_ranges(&self) -> Result<Vec<IpRange>, JoinError> {
         let object = self.get("/apis/networking.k8s.io/v1/servicecidrs/kubernetes").await?;
         let texts = object["spec"]["cidrs"].as_array().into_iter().flatten();
-        let mut ranges = texts.filter_map(|text| text.as_str()?.parse::<IpRange>().ok());
-        let missing = || JoinError::Input("the cluster has no IPv4 range for Services".to_owned());
-        ranges.find(|range| !range.is_v6()).ok_or_else(missing)
+        Ok(texts.filter_map(|text| text.as_str()?.parse().ok()).collect())
     }
 
-    /// Returns the range of all pod addresses, if the cluster publishes it.
-    pub async fn pod_range(&self) -> Result<Option<IpRange>, JoinError> {
+    /// Returns the ranges of all pod addresses, or none if the cluster does not publish them.
+    pub async fn pod_ranges(&self) -> Result<Vec<IpRange>, JoinError> {
         let object = match self.get(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}")).await {
             // Status 403 means that the first node runs an earlier release, which does not grant
             // this permission.
-            Err(JoinError::Rejected(403 | 404, _)) => return Ok(None),
+            Err(JoinError::Rejected(403 | 404, _)) => return Ok(Vec::new()),
             object => object?,
         };
-        let range = object["data"]["range"].as_str().unwrap_or_default().parse();
-        range
-            .map(Some)
-            .map_err(|error| JoinError::Input(format!("kube-public/{POD_RANGE}: {error}")))
+        let text = object["data"]["ranges"].as_str().or(object["data"]["range"].as_str());
+        let ranges: Result<_, _> =
+            text.unwrap_or_default().split(',').map(str::parse::<IpRange>).collect();
+        ranges.map_err(|error| JoinError::Input(format!("kube-public/{POD_RANGE}: {error}")))
     }
 
     /// Returns an error message if this machine's clock differs from the API server's by more than
@@ -183,11 +214,23 @@ impl ClusterApi {
         self.call(Method::PUT, path, object).await.map(drop)
     }
 
-    pub(super) async fn get(&self, path: &str) -> Result<Value, JoinError> {
+    /// Sets an annotation of a node.
+    pub async fn annotate(&self, node: &str, key: &str, value: &str) -> Result<(), JoinError> {
+        let patch = json!({"metadata": {"annotations": {key: value}}});
+        self.call(Method::PATCH, &format!("/api/v1/nodes/{node}"), &patch).await.map(drop)
+    }
+
+    /// Fetches a path. A response that is not JSON is returned as null.
+    pub async fn get(&self, path: &str) -> Result<Value, JoinError> {
         self.call(Method::GET, path, &Value::Null).await
     }
 
-    async fn call(&self, method: Method, path: &str, body: &Value) -> Result<Value, JoinError> {
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, JoinError> {
         let (head, response_body) = self.send(method, path, body).await?;
         if head.status.is_success() {
             return Ok(response_body);
@@ -204,10 +247,14 @@ impl ClusterApi {
         body: &Value,
     ) -> Result<(http::response::Parts, Value), JoinError> {
         let bytes = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+        let content_type = match method {
+            Method::PATCH => "application/merge-patch+json",
+            _ => "application/json",
+        };
         let request = Request::builder()
             .method(method)
             .uri(path)
-            .header(header::CONTENT_TYPE, "application/json")
+            .header(header::CONTENT_TYPE, content_type)
             .extension(ResponseBytesMax(RESPONSE_BYTES_MAX))
             .body(Body::from(bytes))
             .map_err(|error| JoinError::Input(format!("{path}: {error}")))?;

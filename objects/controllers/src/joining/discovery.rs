@@ -7,9 +7,9 @@ use credentials::digest::{detached_signature, sha256_hex};
 use serde_json::{Value, json};
 
 use super::api::{ClusterApi, ClusterEndpoint, JoinError, kubeconfig};
+use super::cluster_info::CLUSTER_INFO;
 use super::token::JoinToken;
 
-pub(super) const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
 /// The maximum tolerated clock skew. Compat: a new certificate is valid from five minutes before it
 /// was signed.
 const CLOCK_DIFFERENCE_SECONDS_MAX: i64 = 300;
@@ -21,6 +21,10 @@ pub async fn discover(server: &str, token: &JoinToken) -> Result<ClusterEndpoint
     let api = ClusterApi::new(&kubeconfig(&unverified, &json!({}))).await?;
     let info = match api.get(CLUSTER_INFO).await {
         Err(JoinError::Rejected(401 | 403 | 404, _)) => return Err(joining_disabled_error()),
+        Err(JoinError::Unreachable(cause)) => {
+            let advice = "check that the server runs, and that no firewall blocks its port";
+            return Err(JoinError::Unreachable(format!("{cause}; {advice}")));
+        }
         info => info?,
     };
     let ca_data = verified_ca(&info, token)?;
@@ -40,7 +44,8 @@ pub(super) fn verified_ca(info: &Value, token: &JoinToken) -> Result<String, Joi
     let (data, id) = (&info["data"], &token.id);
     let reject = |problem: &str| {
         Err(JoinError::Input(format!(
-            "the token {id} {problem}; create a new one with `engram node token`"
+            "the token {id} {problem}; create a new one with `engram cluster token node` or \
+             `engram node token`"
         )))
     };
     let content = data["kubeconfig"].as_str().unwrap_or_default();

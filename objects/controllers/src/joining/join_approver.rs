@@ -1,9 +1,10 @@
 //! Approves the first client certificate of a machine that joins with a token.
 //!
-//! Invariant: a token never gets the name of an existing Node, nor that of the administrator's
-//! node. That certificate could read the Secrets of the node's pods, and request a serving
-//! certificate for the node's address, which may be the API server's. Such a request stays pending,
-//! with an event, until an administrator deletes the Node or approves the request.
+//! Invariant: a token alone never gets the name of an existing Node, of a server, or of the
+//! administrator's node. That certificate could read the Secrets of the node's pods, and request a
+//! serving certificate for the node's address, which may be an API server's. Such a request stays
+//! pending, with an event, until an administrator deletes the Node or approves the request. Only
+//! the machine that holds a Node's join key gets that name again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,9 +16,11 @@ use controller_runtime::key::ObjectKey;
 use controller_runtime::queue::Queue;
 use controller_runtime::recorder::Severity;
 use credentials::CertificateRequest;
+use credentials::digest::sha256_hex;
 use futures::FutureExt as _;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 
+use super::admin::ApproverSettings;
 use super::api::{ClusterApi, JoinError};
 use super::node_watch::{COMPONENT, node_reference};
 use crate::access::certificates::approving::approve;
@@ -26,19 +29,14 @@ use crate::access::certificates::{KUBELET_CLIENT, kubelet};
 /// The user group of all join tokens.
 pub(super) const TOKEN_GROUP: &str = "system:bootstrappers:engram";
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// The Node annotation with the SHA-256 hash of the public key with which its machine joins.
+pub const JOIN_KEY_ANNOTATION: &str = "engram.dev/join-key";
 
-/// The node that runs the approver.
-pub(super) struct OwnNode {
-    pub(super) name: String,
-    /// The username of the token that was created only for this node.
-    pub(super) token_user: String,
-}
-
-pub(super) async fn run(context: Context, own: OwnNode) {
+pub(super) async fn run(context: Context, settings: ApproverSettings) {
     let queue = Queue::new();
     let requests = context.informer::<CertificateSigningRequest>();
     queue_changes(&requests, &queue, |change| is_pending(change.object()));
-    let it = Arc::new((context.clone(), own));
+    let it = Arc::new((context.clone(), settings));
     reconcile_keys(&context, "join-approver", 1, &queue, &it, |it, key| {
         decide(&it.0, &it.1, key).boxed()
     })
@@ -52,17 +50,17 @@ fn is_pending(request: &CertificateSigningRequest) -> bool {
         && conditions.is_none_or(Vec::is_empty)
 }
 
-async fn decide(context: &Context, own: &OwnNode, key: &ObjectKey) -> ReconcileResult {
+async fn decide(
+    context: &Context,
+    settings: &ApproverSettings,
+    key: &ObjectKey,
+) -> ReconcileResult {
     let object = context.informer::<CertificateSigningRequest>().get(key);
     let Some(object) = object.filter(|it| is_pending(it)) else { return Ok(None) };
-    let Some(name) = node_name(&object) else { return Ok(None) };
-    let is_free = if name == own.name {
-        object.spec.username.as_ref() == Some(&own.token_user)
-    } else {
-        !node_exists(context, &name).await?
-    };
-    if is_free {
-        return approve(&context.client, &object, "No other node has this name.").await;
+    let Some((name, key_digest)) = read_request(&object) else { return Ok(None) };
+    let is_free = may_have_name(context, settings, &name, &key_digest).await;
+    if is_free.map_err(|error| Error::Object(format!("cannot check the name {name}: {error}")))? {
+        return approve(&context.client, &object, "No other machine has this name.").await;
     }
     let message = format!(
         "a machine with a join token requests this node's name: if it replaces the node, use \
@@ -74,21 +72,33 @@ async fn decide(context: &Context, own: &OwnNode, key: &ObjectKey) -> ReconcileR
     Ok(Some(RETRY_AFTER))
 }
 
-/// Returns the node's name if this is a valid request for a kubelet's client certificate.
-fn node_name(object: &CertificateSigningRequest) -> Option<String> {
+/// Returns the node's name and the hash of its key, if this is a valid request for a kubelet's
+/// client certificate.
+fn read_request(object: &CertificateSigningRequest) -> Option<(String, String)> {
     let request = CertificateRequest::from_pem(&object.spec.request.0).ok()?;
     kubelet::check_client(&request, object.spec.usages.as_deref().unwrap_or_default()).ok()?;
     let name = request.common_name.strip_prefix("system:node:")?;
     // Validate the name, because it becomes part of a URL.
-    values::formats::dns_subdomain(name).is_empty().then(|| name.to_owned())
+    values::formats::dns_subdomain(name)
+        .is_empty()
+        .then(|| (name.to_owned(), sha256_hex(&request.key)))
 }
 
-/// Returns whether the Node exists. Queries the API server, because a cache may lack a Node that
-/// has just registered.
-async fn node_exists(context: &Context, name: &str) -> Result<bool, Error> {
+async fn may_have_name(
+    context: &Context,
+    settings: &ApproverSettings,
+    name: &str,
+    key_digest: &str,
+) -> Result<bool, JoinError> {
+    let servers = settings.read_control_plane().await?.servers;
+    if settings.own_node.as_ref().is_some_and(|own| own.name == name)
+        || servers.iter().any(|server| server.name.eq_ignore_ascii_case(name))
+    {
+        return Ok(false);
+    }
+    // A cache may lack a Node that has just registered.
     match ClusterApi(context.client.clone()).get(&format!("/api/v1/nodes/{name}")).await {
-        Ok(_) => Ok(true),
-        Err(JoinError::Rejected(404, _)) => Ok(false),
-        Err(error) => Err(Error::Object(format!("cannot read the Node {name}: {error}"))),
+        Err(JoinError::Rejected(404, _)) => Ok(true),
+        node => Ok(node?["metadata"]["annotations"][JOIN_KEY_ANNOTATION] == key_digest),
     }
 }

@@ -2,16 +2,16 @@
 //! this approval to administrators.
 //!
 //! Invariant: a node gets a certificate only for its own name and address, never for those of
-//! another node or of the API server, whose certificate the same CA signs. Any other request stays
+//! another node or of an API server, whose certificate the same CA signs. Any other request stays
 //! pending, and an event is recorded.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::context::Context;
 use controller_runtime::controller::{queue_changes, reconcile_keys};
-use controller_runtime::error::ReconcileResult;
+use controller_runtime::error::{Error, ReconcileResult};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::queue::Queue;
 use controller_runtime::recorder::Severity;
@@ -20,8 +20,11 @@ use credentials::request::AlternativeName;
 use futures::FutureExt as _;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::Node;
+use kube::ResourceExt as _;
 
-use super::node_watch::{COMPONENT, NodeSummary, node_reference};
+use super::admin::{ApproverSettings, OwnNode};
+use super::api::{ClusterApi, JoinError};
+use super::node_watch::{COMPONENT, node_reference};
 use crate::access::certificates::KUBELET_SERVING;
 use crate::access::certificates::approving::approve;
 use crate::network::ip_range::IpRange;
@@ -30,26 +33,30 @@ use crate::network::ip_range::IpRange;
 const AWAIT_NODE: Duration = Duration::from_millis(250);
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The names and addresses by which clients reach the API server.
-pub(super) struct ServerNames {
-    /// The administrator's node, which may share the API server's names and addresses. No join
-    /// token can claim this node's name.
-    pub(super) own_node: String,
-    /// The only address for which the administrator's node is trusted, regardless of what its Node
-    /// object reports.
-    pub(super) own_address: Ipv4Addr,
-    pub(super) host: String,
-    pub(super) ranges: Vec<IpRange>,
+/// The names and addresses by which clients reach the API servers.
+struct ServerNames {
+    own_node: Option<OwnNode>,
+    /// The names of the servers' machines.
+    machines: Vec<String>,
+    /// Further DNS names, which may start with a wildcard.
+    hosts: Vec<String>,
+    ranges: Vec<IpRange>,
 }
 
-pub(super) async fn run(context: Context, names: ServerNames) {
+/// A node's name, and its first internal address of each IP family.
+struct NodeNames {
+    name: String,
+    addresses: Vec<IpAddr>,
+}
+
+pub(super) async fn run(context: Context, settings: ApproverSettings) {
     if !context.synced(&context.informer::<Node>()).await {
         return;
     }
     let queue = Queue::new();
     let requests = context.informer::<CertificateSigningRequest>();
     queue_changes(&requests, &queue, |change| is_pending(change.object()));
-    let it = Arc::new((context.clone(), names));
+    let it = Arc::new((context.clone(), settings));
     reconcile_keys(&context, "serving-approver", 1, &queue, &it, |it, key| {
         decide(&it.0, &it.1, key).boxed()
     })
@@ -61,7 +68,11 @@ fn is_pending(request: &CertificateSigningRequest) -> bool {
     request.spec.signer_name == KUBELET_SERVING && conditions.is_none_or(Vec::is_empty)
 }
 
-async fn decide(context: &Context, names: &ServerNames, key: &ObjectKey) -> ReconcileResult {
+async fn decide(
+    context: &Context,
+    settings: &ApproverSettings,
+    key: &ObjectKey,
+) -> ReconcileResult {
     let object = context.informer::<CertificateSigningRequest>().get(key);
     let Some(object) = object.filter(|it| is_pending(it)) else { return Ok(None) };
     let user = object.spec.username.as_deref().unwrap_or_default();
@@ -70,12 +81,21 @@ async fn decide(context: &Context, names: &ServerNames, key: &ObjectKey) -> Reco
     let Some((request, name)) = request.zip(user.strip_prefix("system:node:")) else {
         return Ok(None);
     };
-    let nodes = NodeSummary::all(context);
-    let Some(node) = nodes.iter().find(|node| node.name == name && node.address.is_some()) else {
+    let nodes: Vec<_> =
+        context.informer::<Node>().list().iter().map(|it| NodeNames::of(it)).collect();
+    let Some(node) = nodes.iter().find(|node| node.name == name && !node.addresses.is_empty())
+    else {
         return Ok(Some(AWAIT_NODE));
     };
+    let names = ServerNames::read(&ClusterApi(context.client.clone()), settings).await;
+    let names =
+        names.map_err(|error| Error::Object(format!("cannot list the servers: {error}")))?;
     if request.names.iter().all(|wanted| names.allow(wanted, node, &nodes)) {
         return approve(&context.client, &object, "The names are the node's own.").await;
+    }
+    if names.machines.contains(&node.name) && names.own_node.is_none_or(|own| own.name != name) {
+        // Each server decides for its own node.
+        return Ok(Some(RECHECK_INTERVAL));
     }
     let message = format!(
         "the signing request {} has a name or address that is not this node's alone: delete the \
@@ -87,29 +107,64 @@ async fn decide(context: &Context, names: &ServerNames, key: &ObjectKey) -> Reco
     Ok(Some(RECHECK_INTERVAL))
 }
 
+impl NodeNames {
+    fn of(node: &Node) -> Self {
+        let listed = node.status.iter().flat_map(|it| it.addresses.iter().flatten());
+        let internal = listed.filter(|it| it.type_ == "InternalIP");
+        let parsed = internal.filter_map(|it| it.address.parse::<IpAddr>().ok());
+        let mut addresses: Vec<_> = parsed.map(|it| it.to_canonical()).collect();
+        addresses.sort_by_key(IpAddr::is_ipv6);
+        addresses.dedup_by_key(|it| it.is_ipv6());
+        Self { name: node.name_any(), addresses }
+    }
+}
+
 impl ServerNames {
-    fn allow(&self, wanted: &AlternativeName, node: &NodeSummary, all: &[NodeSummary]) -> bool {
-        let is_trusted = node.name == self.own_node && node.address == Some(self.own_address);
-        match (wanted, node.address) {
-            (AlternativeName::Dns(name), _) if *name == node.name => {
-                is_trusted || !self.has_name(name)
+    /// Reads the names as they are now, because servers are added while the cluster runs.
+    async fn read(api: &ClusterApi, settings: &ApproverSettings) -> Result<Self, JoinError> {
+        let state = settings.read_control_plane().await?;
+        let (mut ranges, live) = (api.service_ranges().await?, api.live_servers().await?);
+        let servers = state.servers.iter().map(|it| it.address).chain(live).map(|it| it.ip());
+        let others = state.other_names.iter().filter_map(|name| name.parse().ok());
+        let own = settings.own_node.as_ref().map(|own| own.address);
+        ranges.extend(servers.chain(others).chain(own).map(|it| IpRange::from(it.to_canonical())));
+        let machines = state.servers.into_iter().map(|it| it.name).collect();
+        Ok(Self { own_node: settings.own_node.clone(), machines, hosts: state.other_names, ranges })
+    }
+
+    fn allow(&self, wanted: &AlternativeName, node: &NodeNames, all: &[NodeNames]) -> bool {
+        let own = self.own_node.as_ref();
+        let own = own.filter(|own| own.name == node.name && node.addresses.contains(&own.address));
+        let allow_address = |address: &IpAddr| {
+            let holders = all.iter().filter(|other| other.addresses.contains(address)).count();
+            own.is_some_and(|own| own.address == *address)
+                || (holders == 1 && !self.has_address(*address))
+        };
+        match wanted {
+            AlternativeName::Dns(name) => {
+                *name == node.name && (own.is_some() || !self.has_name(name))
             }
-            (AlternativeName::Ip(bytes), Some(address)) if *bytes == address.octets() => {
-                let holders = all.iter().filter(|other| other.address == node.address).count();
-                is_trusted || (holders == 1 && !self.has_address(address))
+            AlternativeName::Ip(bytes) => {
+                let is_wanted = |address: &&IpAddr| match address {
+                    IpAddr::V4(address) => *bytes == address.octets(),
+                    IpAddr::V6(address) => *bytes == address.octets(),
+                };
+                node.addresses.iter().find(is_wanted).is_some_and(allow_address)
             }
             _ => false,
         }
     }
 
     fn has_name(&self, name: &str) -> bool {
-        ["localhost", "kubernetes", "kubernetes.default", &self.host].contains(&name)
+        let wildcard = format!("*.{}", name.split_once('.').unwrap_or_default().1);
+        let mut hosts = self.hosts.iter().chain(&self.machines).map(|it| it.to_lowercase());
+        ["localhost", "kubernetes", "kubernetes.default"].contains(&name)
             || name.split('.').skip(2).any(|label| label == "svc")
+            || hosts.any(|host| [name, &wildcard].contains(&host.trim_end_matches('.')))
     }
 
-    fn has_address(&self, address: Ipv4Addr) -> bool {
-        let host = IpRange::from(IpAddr::V4(address));
-        address.is_loopback() || self.ranges.iter().any(|range| range.contains(host))
+    fn has_address(&self, address: IpAddr) -> bool {
+        address.is_loopback() || self.ranges.iter().any(|range| range.contains(address.into()))
     }
 }
 
@@ -120,12 +175,11 @@ mod tests {
     #[test]
     fn node_is_denied_the_names_and_addresses_of_other_nodes_and_the_api_server() {
         let ranges = vec!["10.96.0.0/16".parse().unwrap()];
-        let own_address = [192, 0, 2, 1].into();
-        let names = ServerNames { own_node: "one".into(), own_address, host: "api".into(), ranges };
-        let node = |name: &str, address: [u8; 4]| NodeSummary {
+        let own_node = Some(OwnNode { name: "one".into(), address: [192, 0, 2, 1].into() });
+        let names = ServerNames { own_node, machines: vec![], hosts: vec!["api".into()], ranges };
+        let node = |name: &str, address: [u8; 4]| NodeNames {
             name: name.to_owned(),
-            address: Some(address.into()),
-            ..NodeSummary::default()
+            addresses: vec![address.into()],
         };
         let allows = |name: &str, address: [u8; 4], wanted: AlternativeName| {
             let all = [node(name, address), node("one", [192, 0, 2, 1])];

@@ -35,13 +35,18 @@ impl FromStr for JoinToken {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let parts: Vec<&str> = text.trim().split('.').collect();
+        let text = text.trim_start_matches('\u{feff}').trim().to_lowercase();
+        let parts: Vec<&str> = text.split('.').collect();
         let lengths: Vec<usize> = parts.iter().map(|part| part.len()).collect();
         let is_plain = parts.concat().bytes().all(|byte| ALPHABET.contains(&byte));
         if !is_plain || !matches!(lengths[..], [6, 16] | [6, 16, 64]) {
-            return Err(
-                "the token is invalid: copy the whole line that `engram node token` prints",
-            );
+            return Err(if parts[0] == "server" {
+                "this is a server's token, which cannot join a worker: run `engram cluster token \
+                 node` on a server"
+            } else {
+                "the token is invalid: copy the whole line that `engram cluster token node` or \
+                 `engram node token` prints"
+            });
         }
         let ca_digest = parts.get(2).map(|digest| (*digest).to_owned());
         Ok(Self { id: parts[0].to_owned(), secret: parts[1].to_owned(), ca_digest })

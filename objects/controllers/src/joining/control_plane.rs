@@ -1,0 +1,96 @@
+//! Lets nodes join through any server of a control plane.
+//!
+//! Invariants: all servers do this work at once, without a leader, and every write is conditional;
+//! a server with older keys never replaces the CAs that another server has published.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::admin::{ClusterAdmin, OwnNode};
+use super::api::{ClusterEndpoint, JoinError};
+use super::cluster_info::{
+    CLUSTER_INFO, ListedServer, SERVERS_KEY, ServerList, published_endpoint,
+};
+use crate::network::ip_range::IpRange;
+
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The current state of a control plane.
+#[derive(Debug, Clone, Default)]
+pub struct ControlPlaneState {
+    /// All servers, including those that are down or still joining.
+    pub servers: Vec<ListedServer>,
+    /// The further names and addresses in the certificate of any server.
+    pub other_names: Vec<String>,
+    /// The trusted CAs as PEM, signer first.
+    pub ca_bundle: String,
+    /// A number that increases whenever `ca_bundle` changes.
+    pub generation: u64,
+}
+
+/// Reads the state of the control plane. It is called before each approval, so its servers must
+/// not come from a cache.
+pub type ControlPlaneSource =
+    Arc<dyn Fn() -> BoxFuture<'static, Result<ControlPlaneState, JoinError>> + Send + Sync>;
+
+/// Prepares the cluster for nodes, keeps `cluster-info` current, and approves the certificate
+/// requests of nodes. Retries after every error, until `shutdown`.
+pub async fn admit_nodes(
+    kubeconfig: PathBuf,
+    pod_ranges: Vec<IpRange>,
+    own_node: Option<OwnNode>,
+    source: ControlPlaneSource,
+    shutdown: CancellationToken,
+) {
+    let attempt = async |approvers: CancellationToken| -> Result<(), JoinError> {
+        let admin = ClusterAdmin::open(&kubeconfig).await?;
+        admin.publish_pod_ranges(&pod_ranges).await?;
+        admin.prepare().await?;
+        admin.start_approvers(own_node.clone(), Some(Arc::clone(&source)), approvers);
+        loop {
+            match publish(&admin, &source).await {
+                Ok(()) => {}
+                Err(deleted @ JoinError::Rejected(404, _)) => return Err(deleted),
+                Err(error) => tracing::debug!(%error, "cannot update cluster-info"),
+            }
+            tokio::time::sleep(PUBLISH_INTERVAL).await;
+        }
+    };
+    loop {
+        let approvers = shutdown.child_token();
+        let outcome = shutdown.run_until_cancelled(attempt(approvers.clone())).await;
+        let Some(Err(error)) = outcome else { return };
+        approvers.cancel();
+        tracing::info!(%error, "nodes cannot join through this server yet");
+        shutdown.run_until_cancelled(tokio::time::sleep(PUBLISH_INTERVAL)).await;
+    }
+}
+
+async fn publish(admin: &ClusterAdmin, source: &ControlPlaneSource) -> Result<(), JoinError> {
+    // Order: the ConfigMap is read first, so that writing an outdated state causes a conflict.
+    let mut info = admin.api.get(CLUSTER_INFO).await?;
+    let ControlPlaneState { mut servers, ca_bundle, generation, .. } = source().await?;
+    if ServerList::from_config_map(&info).is_some_and(|list| list.generation > generation) {
+        return Ok(());
+    }
+    servers.sort();
+    let urls: Vec<_> = servers.iter().map(|it| format!("https://{}", it.address)).collect();
+    // The URL is kept if possible, because every token must sign a changed kubeconfig again.
+    let url = published_endpoint(&info).map(|it| it.server).filter(|url| urls.contains(url));
+    let Some(url) = url.or_else(|| urls.into_iter().next()) else { return Ok(()) };
+    let kubeconfig = ClusterEndpoint::new(url, ca_bundle.into_bytes()).kubeconfig(&json!({}));
+    let list = ServerList { version: 1, generation, servers };
+    if info["data"]["kubeconfig"] == kubeconfig
+        && ServerList::from_config_map(&info).as_ref() == Some(&list)
+    {
+        return Ok(());
+    }
+    info["data"]["kubeconfig"] = json!(kubeconfig);
+    info["data"][SERVERS_KEY] = json!(json!(list).to_string());
+    admin.api.replace(CLUSTER_INFO, &info).await
+}
