@@ -8,6 +8,7 @@ system_packages() {
   case $1 in
     # The last four are for the suites.
     node) echo containerd runc containernetworking-plugins iptables conntrack iproute2 catatonit busybox-static procps curl jq ;;
+    haproxy) echo dpkg-dev ;;
     debian-system) echo mmdebstrap ;;
     qemu) [ "$(uname -m)" != x86_64 ] || echo qemu-system-x86 e2fsprogs ;;
     addons) echo jq openssl iptables ipset libpq5 libxml2 libreadline8 libestr0 libfastjson4 ;;
@@ -123,6 +124,15 @@ get_debian_system() {
   unshare --mount --pid --fork --mount-proc mmdebstrap --variant=apt --include=$packages \
     "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$home/root.tar"
   provides "$home/root.tar"
+}
+
+get_haproxy() {
+  local home=$cache/haproxy
+  empty_folder "$home"
+  tar -xOf "$cache/debian-system/root.tar" ./var/lib/dpkg/status >"$home/status"
+  apt-get install -qy --download-only --no-install-recommends -o Dir::State::status="$home/status" -o Dir::Cache="$home" haproxy
+  (cd "$home" && dpkg-scanpackages archives >Packages)
+  provides "$home/Packages"
 }
 
 get_qemu() {
