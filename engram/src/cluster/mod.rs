@@ -64,6 +64,14 @@ enum ClusterAction {
     Run,
     /// Print a new token with which servers or workers can join
     Token(token::TokenCommand),
+    /// Print the administrator's shell variables for kubectl, etcdctl and `engram ctl`
+    Env,
+    /// Print a kubeconfig for a user, who has only the roles that you bind
+    Kubeconfig(keys::KubeconfigCommand),
+    /// Issue, renew or revoke the certificate of a store client, limited to a prefix
+    Credentials(keys::CredentialsCommand),
+    /// Replace the CAs or another key of the cluster, without downtime
+    Rotate(keys::RotateCommand),
 }
 
 /// Runs a subcommand of `engram cluster`.
@@ -85,6 +93,10 @@ async fn execute(matches: &ArgMatches) -> Result<()> {
         ClusterAction::Init(command) => command.run(folder, matches).await,
         ClusterAction::Join(command) => command.run(folder, matches).await,
         ClusterAction::Run => ServerLaunch::new(&folder, true)?.start(folder.read_server()?).await,
+        ClusterAction::Env => keys::print_environment(&folder.open()?).await,
+        ClusterAction::Kubeconfig(command) => command.run(&folder.open()?).await,
+        ClusterAction::Credentials(command) => command.run(&folder.open()?).await,
+        ClusterAction::Rotate(command) => command.run(&folder.open()?).await,
         ClusterAction::Token(command) => command.run(&folder.open()?).await,
     }
 }

@@ -24,6 +24,7 @@ use super::banner::Banner;
 use super::context::{ServerContext, StartStage};
 use super::control_plane;
 use super::folder::{LocalServer, ServerFolder, ServerPhase};
+use super::keys::{encrypt_adopted_secrets, keep_renewed};
 use super::management::service;
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
@@ -71,7 +72,8 @@ pub(crate) async fn run(
     listener: TcpListener,
     banner: Banner,
 ) -> Result<()> {
-    let Resolution { config, warnings, .. } = parts.store;
+    let Resolution { mut config, warnings, .. } = parts.store;
+    config.tls.rechecks_connections = true;
     let outputs = &config.log_outputs;
     logging::start_rotated(&config.log_level, config.log_format, outputs, config.log_rotation)?;
     for warning in warnings {
@@ -117,6 +119,8 @@ pub(crate) async fn run(
 
 /// Starts the background tasks that every server runs, before its member starts.
 fn start_tasks(context: &Arc<ServerContext>) {
+    context.spawn(keep_renewed(context.local.clone()));
+    context.spawn(encrypt_adopted_secrets(Arc::clone(context)));
     context.spawn(report_waiting(Arc::clone(context)));
 }
 

@@ -105,7 +105,16 @@ impl StoreClient {
 
     /// Lists the servers. A `serializable` read needs no quorum, but may be out of date.
     pub(crate) async fn list_servers(&self, serializable: bool) -> Result<Vec<ServerRecord>> {
-        let key = key_of(&server_key(""));
+        self.list(&server_key(""), serializable).await
+    }
+
+    /// Lists the records whose names start with `prefix`.
+    pub(crate) async fn list<T: DeserializeOwned>(
+        &self,
+        prefix: &str,
+        serializable: bool,
+    ) -> Result<Vec<T>> {
+        let key = key_of(prefix);
         let (range_end, key) = (prefix_end(key.as_bytes()).into(), key.into());
         let request = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
         Ok(self.read(request).await?.into_iter().map(|record| record.value).collect())
@@ -145,6 +154,14 @@ impl StoreClient {
 
     pub(crate) async fn delete(&self, name: &str) -> Result<()> {
         let request = pb::DeleteRangeRequest { key: key_of(name).into(), ..Default::default() };
+        unpack(self.kv().delete_range(request).await).map(drop)
+    }
+
+    /// Deletes the records whose names start with `prefix`.
+    pub(crate) async fn delete_all(&self, prefix: &str) -> Result<()> {
+        let key = key_of(prefix);
+        let (range_end, key) = (prefix_end(key.as_bytes()).into(), key.into());
+        let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
         unpack(self.kv().delete_range(request).await).map(drop)
     }
 

@@ -20,6 +20,7 @@ use super::management::reject;
 use super::records::StoreClient;
 use crate::help;
 
+pub(crate) const RECORDS: &str = "tokens/";
 const ADVICE: &str = "run `engram cluster token server` on a server, and copy the whole line";
 /// How long the record of an expired token is kept, so that a join can be told the cause.
 const EXPIRED_KEPT_S: i64 = 7 * 24 * 3600;
@@ -113,5 +114,5 @@ pub(crate) async fn verify(store: &StoreClient, secret: &str) -> Result<()> {
 }
 
 fn record_name(secret: &str) -> String {
-    format!("tokens/{}", sha256_hex(secret.as_bytes()))
+    format!("{RECORDS}{}", sha256_hex(secret.as_bytes()))
 }

@@ -233,12 +233,13 @@ async fn start(config: &ServerConfig, data_dir: &DataDir, tls: &Tls) -> Result<A
         engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
         log_files: log_files(log_dir)?,
         snapshot_dir: data_dir.reset_snapshots_dir()?,
-        transport: Arc::new(raft_transport::TonicTransport::with_dialer(
-            raft_transport::PeerDialer {
+        transport: Arc::new(
+            raft_transport::TonicTransport::with_dialer(raft_transport::PeerDialer {
                 tls: tls.peers.clone().map(|side| Arc::new(move || side.dialling()) as Arc<_>),
                 source: config.peer_local_address(),
-            },
-        )),
+            })
+            .following_certificates(config.tls.rechecks_connections),
+        ),
         runtime: raft::RuntimeChoice::Dedicated,
         clock: SystemClock::shared(),
         seed: rand::random(),

@@ -9,6 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
+use api_storage::encryption::EncryptionConfiguration;
 use apiserver::serve::{pki, private_file};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -35,6 +36,9 @@ pub(crate) struct Keyring {
     pub(super) encryption: KeyVersions<EncryptionKey>,
     /// The encryption keys of finished rotations, which only decrypt.
     pub(super) retired_encryption: Vec<EncryptionKey>,
+    /// The `resources` of the `EncryptionConfiguration` of an adopted control plane. The list is
+    /// empty if that control plane encrypted nothing.
+    pub(super) inherited_encryption: Option<Vec<Value>>,
     /// The fields of later releases, which are passed on unchanged.
     #[serde(flatten)]
     unknown: Map<String, Value>,
@@ -69,6 +73,7 @@ impl Keyring {
             service_account: KeyVersions::new(pki::new_key()?),
             encryption: KeyVersions::new(EncryptionKey::generate()),
             retired_encryption: Vec::new(),
+            inherited_encryption: None,
             unknown: Map::new(),
         })
     }
@@ -92,6 +97,17 @@ impl Keyring {
         keyring.service_account.current = pem::encode_private_key(&key);
         keyring.validate()?;
         Ok(keyring)
+    }
+
+    /// Keeps the data of an adopted control plane readable, given its `EncryptionConfiguration`.
+    /// The servers then rewrite its Secrets with the cluster's key. Other resources keep their keys.
+    pub(crate) fn inherit_encryption(&mut self, configuration: Option<Value>) -> Result<()> {
+        let entries = configuration.and_then(|it| it["resources"].as_array().cloned());
+        self.inherited_encryption = Some(entries.unwrap_or_default());
+        let has_kms = self.inherited_providers().any(|provider| provider.get("kms").is_some());
+        ensure!(!has_kms, "a cluster cannot use a KMS plugin: first migrate to a local key");
+        EncryptionConfiguration::parse(&self.encryption_configuration())?;
+        Ok(())
     }
 
     /// Returns the path of the keyring in a server's folder.
@@ -153,6 +169,15 @@ impl Keyring {
         }
     }
 
+    pub(super) fn ca_mut(&mut self, name: CaName) -> &mut KeyVersions<Ca> {
+        match name {
+            CaName::Kubernetes => &mut self.kubernetes_ca,
+            CaName::FrontProxy => &mut self.front_proxy_ca,
+            CaName::Store => &mut self.store_ca,
+            CaName::Peer => &mut self.peer_ca,
+        }
+    }
+
     /// Returns all encryption keys. The key that encrypts comes first.
     pub(super) fn encryption_keys(&self) -> impl Iterator<Item = &EncryptionKey> {
         self.encryption.iter().chain(&self.retired_encryption)
@@ -162,15 +187,21 @@ impl Keyring {
     /// Secrets that an adopted control plane stored without encryption.
     pub(crate) fn encryption_configuration(&self) -> String {
         let keys: Vec<_> = self.encryption_keys().collect();
+        let mut providers = vec![json!({"secretbox": {"keys": keys}}), json!({"identity": {}})];
+        providers.extend(self.inherited_providers().cloned());
+        let mut entries = vec![json!({"resources": ["secrets"], "providers": providers})];
+        entries.extend(self.inherited_encryption.iter().flatten().cloned());
         let configuration = json!({
             "apiVersion": "apiserver.config.k8s.io/v1",
             "kind": "EncryptionConfiguration",
-            "resources": [{
-                "resources": ["secrets"],
-                "providers": [{"secretbox": {"keys": keys}}, {"identity": {}}],
-            }],
+            "resources": entries,
         });
         format!("{configuration:#}\n")
+    }
+
+    fn inherited_providers(&self) -> impl Iterator<Item = &Value> {
+        let entries = self.inherited_encryption.iter().flatten();
+        entries.filter_map(|entry| entry.get("providers")?.as_array()).flatten()
     }
 
     fn validate(&self) -> Result<()> {
@@ -213,7 +244,7 @@ impl<T> KeyVersions<T> {
 
 impl EncryptionKey {
     /// Creates a key. Its name is random, because a restored cluster repeats generations.
-    fn generate() -> Self {
+    pub(super) fn generate() -> Self {
         let name = format!("key-{:016x}", rand::random::<u64>());
         EncryptionKey { name, secret: STANDARD.encode(rand::random::<[u8; 32]>()) }
     }

@@ -8,7 +8,7 @@ use server::version::ENGRAM_VERSION;
 
 use super::reject;
 use crate::cluster::context::ServerContext;
-use crate::cluster::{admission, probe};
+use crate::cluster::{admission, keys, probe};
 
 /// Serves a caller that has a certificate of the peer CA.
 pub(super) async fn serve_server(
@@ -18,6 +18,7 @@ pub(super) async fn serve_server(
 ) -> Result<Value> {
     Ok(match call {
         probe::CALL => to_value(probe::find_closed_port(&from_value(body)?).await)?,
+        _ if keys::CALLS.contains(&call) => keys::serve_call(context, call, body).await?,
         _ => serve_joiner(context, call, body).await?,
     })
 }

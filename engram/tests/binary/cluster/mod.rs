@@ -1,6 +1,7 @@
 //! Tests `engram cluster`, with several servers on the loopback interface.
 
 mod joins;
+mod keys;
 mod rejections;
 mod rig;
 mod security;

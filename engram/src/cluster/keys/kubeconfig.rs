@@ -1,0 +1,78 @@
+//! `engram cluster kubeconfig`: a kubeconfig with a client certificate for a user.
+//!
+//! Invariant: the user has only the permissions that an administrator binds to it, because a
+//! certificate cannot be revoked.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use apiserver::serve::kubeconfig::Kubeconfig;
+use clap::Args;
+use credentials::CertificateRequest;
+use hyper::Uri;
+
+use super::ca::{CLIENT_AUTH, CaName};
+use super::keyring::Keyring;
+use super::store_clients::IssuedCertificate;
+use crate::cluster::flags::parse_lifetime;
+use crate::cluster::folder::LocalServer;
+use crate::help;
+
+pub(super) const RECORDS: &str = "kubeconfigs/";
+
+#[derive(Debug, Args)]
+pub(crate) struct KubeconfigCommand {
+    /// The name of the user, as in a RoleBinding
+    #[arg(value_parser = parse_subject)]
+    user: String,
+    /// A group of the user; may be repeated
+    #[arg(long, value_parser = parse_subject)]
+    group: Vec<String>,
+    /// How long the certificate is valid; it cannot be revoked
+    #[arg(long, default_value = "720h")]
+    #[arg(value_parser = |text: &str| parse_lifetime(text, Duration::from_secs(1)))]
+    ttl: Duration,
+    /// The URL of the API, such as that of a load balancer in --tls-san [default: this server]
+    #[arg(long, value_name = "URL", value_parser = parse_url)]
+    server: Option<String>,
+}
+
+impl KubeconfigCommand {
+    pub(crate) async fn run(self, local: &LocalServer) -> Result<()> {
+        ensure!(
+            !local.state.cluster.store_only,
+            "a cluster with --store-only has no Kubernetes API"
+        );
+        let (keyring, ca) = (Keyring::load(&local.folder.0)?, CaName::Kubernetes);
+        let request = CertificateRequest::new(&self.user, self.group, Vec::new());
+        let pair = keyring.ca(ca).current.issue(request, &[CLIENT_AUTH], self.ttl)?;
+        let url = self.server.unwrap_or_else(|| local.state.server.api_url());
+        let kubeconfig = Kubeconfig::new(&self.user, url, &keyring.ca_bundle(ca), &pair)?;
+        let (store, key) = (local.store().await?, format!("{RECORDS}{}", self.user));
+        let issued = IssuedCertificate::new(&self.user, &pair)?;
+        // A short-lived certificate must not hide a longer-lived one from `rotate ca`.
+        let old = store.get::<IssuedCertificate>(&key).await?.map(|old| old.value);
+        if old
+            .is_none_or(|old| old.issuer != issued.issuer || old.expires_at_s < issued.expires_at_s)
+        {
+            store.put_leased(&key, &issued, self.ttl.as_secs().try_into()?).await?;
+        }
+        help::print_stdout(&kubeconfig.text());
+        Ok(())
+    }
+}
+
+fn parse_subject(text: &str) -> Result<String> {
+    ensure!(
+        !text.starts_with("system:"),
+        "Kubernetes reserves the prefix system:; for an administrator, bind the role cluster-admin"
+    );
+    super::parse_plain_text(text)
+}
+
+fn parse_url(text: &str) -> Result<String> {
+    let is_valid = |url: &Uri| url.scheme_str() == Some("https") && url.host() != Some("");
+    let url =
+        text.parse().ok().filter(is_valid).context("a URL such as https://example.com:6443")?;
+    Ok(url.to_string().trim_end_matches('/').to_owned())
+}

@@ -1,0 +1,63 @@
+//! Checks that nodes follow a rotation of the CAs, and passes the CAs to extension API servers.
+
+use anyhow::{Result, ensure};
+use controllers::joining::{CA_BUNDLE_ANNOTATION, ClusterAdmin, ClusterApi, bundle_digest};
+use hyper::{Request, header};
+use serde_json::{Value, json};
+
+use super::ca::CaName;
+use super::keyring::Keyring;
+use crate::cluster::folder::LocalServer;
+
+const EXTENSION_CAS: &str =
+    "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+
+/// Rejects a rotation that would lock out a node that is down.
+pub(super) async fn check_nodes_ready(local: &LocalServer) -> Result<()> {
+    let is_down = |node: &Value| {
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        !conditions.any(|it| it["type"] == "Ready" && it["status"] != "Unknown")
+    };
+    let down = find_nodes(local, is_down).await?.join(", ");
+    ensure!(down.is_empty(), "a rotation needs all nodes: start or delete {down}");
+    Ok(())
+}
+
+/// Checks that all nodes trust exactly the keyring's CAs, and have certificates of its signer.
+pub(super) async fn check_nodes_current(local: &LocalServer, keyring: &Keyring) -> Result<()> {
+    let digest = json!(bundle_digest(keyring.ca_bundle(CaName::Kubernetes).as_bytes()));
+    let is_behind = |node: &Value| node["metadata"]["annotations"][CA_BUNDLE_ANNOTATION] != digest;
+    let behind = find_nodes(local, is_behind).await?.join(", ");
+    ensure!(behind.is_empty(), "these nodes have not confirmed the current CAs: {behind}");
+    Ok(())
+}
+
+/// Sets the CAs that extension API servers trust. API servers add theirs, but never remove one.
+pub(super) async fn publish_extension_cas(local: &LocalServer, keyring: &Keyring) -> Result<()> {
+    let patch = json!({"data": {
+        "client-ca-file": keyring.ca_bundle(CaName::Kubernetes),
+        "requestheader-client-ca-file": keyring.ca_bundle(CaName::FrontProxy),
+    }});
+    let request =
+        Request::patch(EXTENSION_CAS).header(header::CONTENT_TYPE, "application/merge-patch+json");
+    connect(local).await?.0.request_text(request.body(patch.to_string().into_bytes())?).await?;
+    Ok(())
+}
+
+/// Returns the names of the nodes that match.
+async fn find_nodes(local: &LocalServer, matches: impl Fn(&Value) -> bool) -> Result<Vec<String>> {
+    let (api, mut names, mut token) = (connect(local).await?, Vec::new(), String::new());
+    loop {
+        let page = api.get(&format!("/api/v1/nodes?limit=50&continue={token}")).await?;
+        let nodes = page["items"].as_array().into_iter().flatten().filter(|node| matches(node));
+        names.extend(nodes.filter_map(|node| node["metadata"]["name"].as_str().map(str::to_owned)));
+        token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
+        if token.is_empty() {
+            return Ok(names);
+        }
+    }
+}
+
+async fn connect(local: &LocalServer) -> Result<ClusterApi> {
+    Ok(ClusterAdmin::open(&local.folder.pki().admin_kubeconfig()).await?.api)
+}

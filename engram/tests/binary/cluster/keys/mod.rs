@@ -1,0 +1,138 @@
+//! Tests the renewal and the rotation of a cluster's keys, and the credentials that it issues.
+
+mod access;
+mod renewal;
+mod rotation;
+
+use std::cell::Cell;
+use std::fs;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controllers::joining::ClusterAdmin;
+use credentials::reload::{FileReader, PairFiles};
+use credentials::{Certificate, ServerTrust};
+use rustls::ClientConfig;
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::sign::SingleCertAndKey;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+use super::rig::{TestServer, wait_until};
+use crate::kubernetes::Kubectl;
+
+const SECRETS: &str = "/api/v1/namespaces/default/secrets";
+
+/// Runs `work` while Secrets are created on each server and read on another. No request may fail.
+async fn under_load<T>(servers: &[TestServer], work: impl Future<Output = T>) -> T {
+    let mut clients = Vec::new();
+    for server in servers {
+        let admin = ClusterAdmin::open(&server.folder().join("pki/admin.kubeconfig")).await;
+        clients.push(admin.expect("a kubeconfig").api);
+    }
+    let is_done = Cell::new(false);
+    let load = async {
+        while !is_done.get() {
+            let name = format!("load-{}", rand::random::<u64>());
+            let secret = json!({"metadata": {"name": name}, "data": {"key": "dmFsdWU="}});
+            clients[0].create(SECRETS, &secret).await.expect("no write fails");
+            clients.rotate_left(1);
+            let read = clients[0].get(&format!("{SECRETS}/{name}")).await;
+            assert_eq!(read.expect("no read fails")["data"], secret["data"]);
+            let mut pulse = tokio::time::interval(Duration::from_millis(50));
+            pulse.reset();
+            pulse.tick().await;
+        }
+    };
+    let work = async {
+        let result = work.await;
+        is_done.set(true);
+        result
+    };
+    tokio::join!(load, work).1
+}
+
+/// Asserts that the controllers can use the API.
+async fn check_controllers(server: &TestServer) {
+    let name = format!("web-{}", rand::random::<u16>());
+    server.kubectl().ok(&format!("create deployment {name} --image=demo")).await;
+    wait_until("a pod", async || server.kubectl().ok("get pods").await.contains(&name)).await;
+}
+
+/// Writes a file in the server's `home`.
+fn write(server: &TestServer, name: &str, text: &str) {
+    fs::write(server.home.path().join(name), text).expect("written");
+}
+
+fn kubectl_with(server: &TestServer, file: &str, kubeconfig: &str) -> Kubectl {
+    write(server, file, kubeconfig);
+    Kubectl::find(&server.home.path().join(file))
+}
+
+fn read_keyring(server: &TestServer) -> Value {
+    server.read("cluster/keyring.json").parse().expect("JSON")
+}
+
+fn is_valid(pem: &str) -> bool {
+    let now = jiff::Timestamp::now().as_second();
+    Certificate::from_pem(pem).expect("a certificate").validity.contains(&now)
+}
+
+/// Starts unmodified etcdctl with the variables of a file in `home`.
+fn etcdctl_command(server: &TestServer, env: &str, line: &str) -> tokio::process::Command {
+    let program = programs::peers_with(&["etcdctl"]).join("etcdctl");
+    let script = format!(
+        ". ./{env} && exec {} --dial-timeout=20s --command-timeout=20s {line} 2>&1",
+        program.display()
+    );
+    let mut command = crate::support::command("/bin/sh".as_ref(), &["-c", &script]);
+    command.current_dir(server.home.path());
+    command
+}
+
+async fn etcdctl(server: &TestServer, env: &str, line: &str) -> String {
+    let output = etcdctl_command(server, env, line).output().await.expect("it runs");
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// A TLS connection that presents a certificate, and stays open between requests.
+struct Connection(tokio_rustls::client::TlsStream<TcpStream>);
+
+impl Connection {
+    /// Connects to the API port plus `offset`, with a `.pem` file in `home`.
+    async fn open(server: &TestServer, offset: u16, pem: &str) -> Self {
+        let path = server.home.path().join(pem);
+        let pair =
+            FileReader::default().read_pair(&PairFiles { certificate: path.clone(), key: path });
+        let config = ClientConfig::builder()
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(ServerTrust::anyone(
+                default_provider().into(),
+            )))
+            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair.expect("a pair"))));
+        let socket =
+            TcpStream::connect((server.address, server.port + offset)).await.expect("open");
+        let name = server.address.try_into().expect("an address");
+        Self(TlsConnector::from(Arc::new(config)).connect(name, socket).await.expect("TLS"))
+    }
+
+    /// Sends a request, and returns the status line of the response or the connection's error.
+    async fn get(&mut self, path: &str) -> String {
+        // After a failed write, the read reports the server's alert.
+        drop(
+            self.0
+                .write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())
+                .await,
+        );
+        let mut lines = BufReader::new(&mut self.0).lines();
+        loop {
+            match lines.next_line().await {
+                Ok(Some(line)) if line.contains("HTTP/1.1 ") => return line,
+                Ok(Some(_)) => {}
+                closed => return format!("closed: {closed:?}"),
+            }
+        }
+    }
+}
