@@ -103,13 +103,13 @@ impl Kubernetes {
         &mut self,
         host: Arc<NodeHost>,
         kubeconfig: PathBuf,
-        pod_range: IpRange,
+        pod_ranges: Vec<IpRange>,
     ) -> Result<()> {
         self.server.ready().await;
         create_storage_class(&kubeconfig).await?;
         let node = {
             let _threads = self.threads.0.as_ref().map(Runtime::enter);
-            NodeTask::start(host, Enrolment::Administrator(kubeconfig, vec![pod_range]))
+            NodeTask::start(host, Enrolment::Administrator(kubeconfig, pod_ranges))
         };
         self.node.insert(node).ready().await
     }

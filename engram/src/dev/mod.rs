@@ -93,8 +93,8 @@ async fn start_node(
     match (&options.containers.host, kubernetes, state) {
         (Some(_), _, ready_text::Kubernetes::Failed(reason)) => bail!("{reason}"),
         (Some(host), Some(kubernetes), _) => {
-            let pod_range = options.containers.pod_range;
-            kubernetes.start_node(Arc::clone(host), options.kubeconfig(), pod_range).await
+            let pods = options.containers.ranges.iter().flat_map(|it| it.pods.0.clone()).collect();
+            kubernetes.start_node(Arc::clone(host), options.kubeconfig(), pods).await
         }
         _ => Ok(()),
     }

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Result, ensure};
 use controllers::joining::{ClusterApi, NodeSummary, NodeWatch};
 use controllers::storage::folders;
 use tokio::sync::mpsc;
@@ -12,11 +12,15 @@ use tokio::sync::mpsc;
 use super::containers;
 use super::enrolment::KUBECONFIG;
 use super::host::NodeHost;
-use super::network::PodNetwork;
+use super::network::NetworkKeeper;
 use super::routes::ClusterRanges;
+use super::supervisor::ProgramControl;
 
 /// The interval at which the machine is checked for changes made by other programs.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+const FIREWALL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long changes of nodes are collected, so that a burst of them costs few passes.
+const CHANGE_DELAY: Duration = Duration::from_millis(250);
 const CLOCK_DIFFERENCE_SECONDS_MAX: i64 = 10;
 
 /// The agent that maintains this node, as a client of the cluster's API server.
@@ -25,19 +29,19 @@ pub(super) struct NodeAgent<'a> {
     api: ClusterApi,
     watch: NodeWatch,
     ranges: ClusterRanges,
-    network: Option<PodNetwork>,
-    /// The error from applying `network`, if that failed.
-    pub(super) network_fault: Option<String>,
+    pub(super) network: NetworkKeeper,
 }
 
 impl<'a> NodeAgent<'a> {
     /// Connects to the API server as the node. *Errors*: the API server does not respond.
     pub(super) async fn connect(host: &'a NodeHost) -> Result<Self> {
         let api = node_api(host).await?;
-        let services = api.service_ranges().await?.into_iter().find(|it| !it.is_v6());
-        let services = services.context("the cluster has no IPv4 range for Services")?;
-        let pods = api.pod_ranges().await?.into_iter().find(|it| !it.is_v6());
-        let ranges = ClusterRanges { pods, services };
+        let services = api.service_ranges().await?;
+        ensure!(
+            services.iter().any(|it| !it.is_v6()),
+            "the cluster has no IPv4 range for Services"
+        );
+        let ranges = ClusterRanges { pods: api.pod_ranges().await?, services };
         let watch = NodeWatch::start(&api);
         let volumes = Path::new(&host.data_dir).join("volumes");
         tokio::spawn(folders::serve_node(
@@ -46,7 +50,7 @@ impl<'a> NodeAgent<'a> {
             volumes,
             watch.shutdown(),
         ));
-        Ok(Self { host, api, watch, ranges, network: None, network_fault: None })
+        Ok(Self { host, api, watch, ranges, network: NetworkKeeper::default() })
     }
 
     pub(super) fn own_node(&self) -> Option<NodeSummary> {
@@ -55,26 +59,28 @@ impl<'a> NodeAgent<'a> {
 
     /// Updates the pod network if the cluster's nodes have changed.
     pub(super) async fn follow_nodes(&mut self) {
-        let network = PodNetwork::from_nodes(self.host, &self.watch.nodes(), self.ranges);
-        let Some(network) = network.filter(|it| self.network.as_ref() != Some(it)) else { return };
-        self.network_fault = network.apply(self.host).await.err().map(|it| format!("{it:#}"));
-        self.network_fault.iter().for_each(|fault| self.warn("PodNetworkFailed", fault.clone()));
-        if let [first, others @ ..] = &network.routes.rejected[..] {
-            let more = match others.len() {
-                0 => String::new(),
-                count => format!(", nor are {count} more"),
-            };
-            self.warn("PodRangeRejected", format!("{first}, so it is not routed{more}"));
+        for (reason, message) in self.network.follow(self.host, &self.watch, &self.ranges).await {
+            self.warn(reason, message);
         }
-        self.network = Some(network);
     }
 
     /// Maintains the node until the future is dropped.
-    pub(super) async fn run(mut self, exits: &mut mpsc::Receiver<String>) {
-        let mut next_check = Instant::now();
+    pub(super) async fn run(
+        mut self,
+        exits: &mut mpsc::Receiver<String>,
+        programs: &ProgramControl,
+    ) {
+        let (mut next_check, mut next_firewall_check) = (Instant::now(), Instant::now());
         loop {
             tokio::select! {
-                () = self.watch.changed() => {}
+                () = self.watch.changed() => tokio::time::sleep(CHANGE_DELAY).await,
+                () = tokio::time::sleep_until(next_firewall_check.into()) => {
+                    if self.network.check_firewall(self.host).await {
+                        tracing::warn!("restarting kube-proxy, because its rules were removed");
+                        programs.restart("kube-proxy").await;
+                    }
+                    next_firewall_check = Instant::now() + FIREWALL_CHECK_INTERVAL;
+                }
                 Some(exit) = exits.recv() => {
                     self.warn("ProgramEnded", format!("{exit}; it will be restarted"));
                 }
@@ -88,10 +94,9 @@ impl<'a> NodeAgent<'a> {
     }
 
     async fn check(&mut self) {
-        self.network = None;
-        if let Some(pods) = self.api.pod_ranges().await.into_iter().flatten().find(|it| !it.is_v6())
-        {
-            self.ranges.pods = Some(pods);
+        self.network.invalidate();
+        if let Some(pods) = self.api.pod_ranges().await.ok().filter(|it| !it.is_empty()) {
+            self.ranges.pods = pods;
         }
         if let Ok(Some(fault)) = self.api.check_clock_skew(CLOCK_DIFFERENCE_SECONDS_MAX).await {
             self.warn("ClockDiffers", fault);

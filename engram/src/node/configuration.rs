@@ -45,7 +45,10 @@ pub(super) fn kubelet(host: &NodeHost) -> Result<Vec<String>> {
         format!("--cert-dir={}", host.path("pki")),
         format!("--root-dir={}", kubelet_folder::path(host)),
         format!("--hostname-override={}", host.name),
-        format!("--node-ip={}", host.address),
+        match host.flags.address_v6() {
+            Some(second) => format!("--node-ip={},{second}", host.address),
+            None => format!("--node-ip={}", host.address),
+        },
     ];
     args.extend_from_slice(&host.flags.kubelet_arg);
     Ok(args)
@@ -58,7 +61,7 @@ pub(super) fn kube_proxy(host: &NodeHost) -> Vec<String> {
         "kube-proxy".to_owned(),
         format!("--kubeconfig={}", host.path(KUBECONFIG)),
         format!("--hostname-override={}", host.name),
-        format!("--proxy-mode={}", host.flags.proxy_mode.as_deref().unwrap_or("iptables")),
+        format!("--proxy-mode={}", host.flags.proxy_mode()),
         "--detect-local-mode=NodeCIDR".to_owned(),
         // Leave the size of the conntrack table unchanged, because it is a machine-wide setting.
         "--conntrack-max-per-core=0".to_owned(),

@@ -1,13 +1,16 @@
 //! The command line of `engram node`.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser, Subcommand};
-use controllers::network::ip_range::IpRange;
 use go_text::duration;
+
+use super::programs;
+use super::ranges::RangeList;
 
 /// Make this machine a node that runs containers. Needs root, containerd, the kubelet, kube-proxy
 /// and CoreDNS.
@@ -29,8 +32,8 @@ pub(crate) struct NodeCommand {
     pub(super) kubeconfig: Option<PathBuf>,
     /// The controllers' --cluster-cidr; addresses outside this range are never routed to another
     /// node
-    #[arg(long, value_name = "CIDR", requires = "kubeconfig", value_parser = parse_pod_range)]
-    pub(super) pod_range: Option<IpRange>,
+    #[arg(long, value_name = "CIDR[,CIDR]", requires = "kubeconfig")]
+    pub(super) pod_range: Option<RangeList>,
     /// The directory in which certificates, images and volumes are stored; with this flag, the node
     /// never runs as engram-node.service
     #[arg(long, default_value = "engram-node", value_name = "DIR")]
@@ -68,12 +71,16 @@ pub(crate) struct HostFlags {
     /// The node's name [default: the name from its last start, or the host name]
     #[arg(long, value_name = "NAME", value_parser = parse_node_name)]
     pub(super) node_name: Option<String>,
-    /// The IPv4 address at which other nodes reach this node [default: the address of the default
-    /// route]
-    #[arg(long, value_name = "IP")]
-    pub(super) node_ip: Option<Ipv4Addr>,
-    /// The mode in which kube-proxy forwards to Services [default: iptables]
-    #[arg(long, value_name = "MODE", value_parser = ["iptables", "ipvs"])]
+    /// The IPv4 address at which other nodes reach this node, optionally followed by an IPv6
+    /// address [default: the IPv4 address of the default route]
+    #[arg(long, value_name = "IP[,IP]", value_parser = parse_node_addresses)]
+    pub(super) node_ip: Option<NodeAddresses>,
+    /// Use VXLAN also to nodes on the same subnet, for networks that drop packets with pod addresses
+    #[arg(long)]
+    pub(super) force_vxlan: bool,
+    /// The mode in which kube-proxy forwards to Services [default: iptables, or nftables on a
+    /// machine without iptables]
+    #[arg(long, value_name = "MODE", value_parser = ["iptables", "ipvs", "nftables"])]
     pub(super) proxy_mode: Option<String>,
     /// An additional flag for the kubelet, as in --kubelet-arg=--max-pods=200
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
@@ -93,9 +100,32 @@ impl HostFlags {
         })
     }
 
+    pub(super) fn address_v6(&self) -> Option<Ipv6Addr> {
+        self.node_ip?.v6
+    }
+
+    pub(super) fn proxy_mode(&self) -> &str {
+        // The default must not change if a package is installed while the node runs.
+        static HAS_ONLY_NFT: LazyLock<bool> = LazyLock::new(|| {
+            programs::find("iptables-restore").is_none() && programs::find("nft").is_some()
+        });
+        self.proxy_mode.as_deref().unwrap_or(if *HAS_ONLY_NFT { "nftables" } else { "iptables" })
+    }
+
+    pub(super) fn uses_nftables(&self) -> bool {
+        self.proxy_mode() == "nftables"
+    }
+
     pub(super) fn uses_ipvs(&self) -> bool {
         self.proxy_mode.as_deref() == Some("ipvs")
     }
+}
+
+/// The value of `--node-ip`.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) struct NodeAddresses {
+    pub(super) v4: Ipv4Addr,
+    pub(super) v6: Option<Ipv6Addr>,
 }
 
 fn parse_server_url(text: &str) -> Result<String> {
@@ -104,9 +134,11 @@ fn parse_server_url(text: &str) -> Result<String> {
     Ok(url.to_owned())
 }
 
-fn parse_pod_range(text: &str) -> Result<IpRange> {
-    let range = text.parse::<IpRange>().ok().filter(|range| !range.is_v6());
-    range.context("an IPv4 range such as 10.244.0.0/16")
+fn parse_node_addresses(text: &str) -> Result<NodeAddresses> {
+    const FORM: &str = "an IPv4 address, optionally followed by a comma and an IPv6 address";
+    let mut parts = text.splitn(2, ',').map(str::trim);
+    let v4 = parts.next().unwrap_or_default().parse().context(FORM)?;
+    Ok(NodeAddresses { v4, v6: parts.next().map(str::parse).transpose().context(FORM)? })
 }
 
 fn parse_token_ttl(text: &str) -> Result<Duration> {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 
 use super::cgroups::CgroupDriver;
-use super::flags::{self, HostFlags};
+use super::flags::{self, HostFlags, NodeAddresses};
 use super::programs;
 use crate::system::machine;
 
@@ -88,15 +88,19 @@ fn lock() -> Result<File> {
     Ok(file)
 }
 
-fn resolve_address(wanted: Option<Ipv4Addr>) -> Result<Ipv4Addr> {
-    let Some(IpAddr::V4(address)) = wanted.map(IpAddr::V4).or_else(machine::address) else {
+fn resolve_address(wanted: Option<NodeAddresses>) -> Result<Ipv4Addr> {
+    let Some(IpAddr::V4(address)) = wanted.map(|it| it.v4.into()).or_else(machine::address) else {
         bail!("this machine has no default route for IPv4: specify its address with --node-ip");
     };
-    let is_usable = !address.is_loopback() && !address.is_unspecified();
-    ensure!(
-        is_usable && TcpListener::bind((address, 0)).is_ok(),
-        "--node-ip: {address} is not an address of this machine that pods can reach"
-    );
+    for address in
+        [IpAddr::V4(address)].into_iter().chain(wanted.and_then(|it| it.v6).map(IpAddr::V6))
+    {
+        let is_usable = !address.is_loopback() && !address.is_unspecified();
+        ensure!(
+            is_usable && TcpListener::bind((address, 0)).is_ok(),
+            "--node-ip: {address} is not an address of this machine that pods can reach"
+        );
+    }
     Ok(address)
 }
 

@@ -80,7 +80,7 @@ async fn run(
             Some(exit) = exits.recv() => bail!(exit),
         };
         let _ = ready.send(());
-        agent.run(&mut exits).await;
+        agent.run(&mut exits, &clients.control).await;
         anyhow::Ok(())
     };
     let outcome = tokio::select! {
@@ -133,8 +133,12 @@ async fn start<'a>(
     while agent.own_node().is_none_or(|node| node.pod_range.is_none()) {
         progress.wait_for("a free pod range from controllers with --allocate-node-cidrs").await;
     }
+    let has_addresses = |node: controllers::joining::NodeSummary| {
+        node.address == Some(host.address)
+            && host.flags.address_v6().is_none_or(|address| node.address_v6 == Some(address))
+    };
     // Compat: wait for the address first, because kube-proxy exits when its node's address changes.
-    while agent.own_node().is_none_or(|node| node.address != Some(host.address)) {
+    while !agent.own_node().is_some_and(has_addresses) {
         progress.wait_for("the kubelet to report its address").await;
     }
     clients.start(host, configuration::kube_proxy(host));
@@ -156,14 +160,14 @@ async fn missing_part(
     // Ignore a ready report from before this start. The report's age is not reliable, because the
     // clock may have been changed.
     if node.ready_at.is_none() || node.ready_at == old_report {
-        let cause = agent.network_fault.as_ref().unwrap_or(&node.message);
+        let cause = agent.network.fault.as_ref().unwrap_or(&node.message);
         return Some(format!("the kubelet: {cause}"));
     }
     let part = if !Path::new(&host.path(SERVING_CERTIFICATE)).exists() {
         "its serving certificate: see `kubectl get csr` and `kubectl describe node`"
     } else if TcpStream::connect((network::DNS_ADDRESS, 53)).await.is_err() {
         "CoreDNS"
-    } else if !firewall::has_services().await {
+    } else if !firewall::has_services(host.flags.uses_nftables()).await {
         "kube-proxy"
     } else {
         return None;

@@ -20,6 +20,7 @@ mod link;
 mod mounts;
 mod network;
 mod programs;
+pub(crate) mod ranges;
 mod routes;
 mod runtime;
 mod supervisor;
@@ -46,6 +47,7 @@ pub(crate) use flags::{HostFlags, NodeCommand};
 pub(crate) use host::{NodeHost, RUN_FOLDER};
 pub(crate) use lifecycle::NodeTask;
 pub(crate) use mounts::ensure_unmounted;
+pub(crate) use network::route_to_pods;
 
 /// Runs a node until Ctrl-C, or runs one of the subcommands.
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
@@ -88,7 +90,9 @@ async fn serve(command: NodeCommand) -> Result<()> {
         .transpose()
         .map_err(|it| anyhow!("{it}"))?;
     let enrolment = match command.kubeconfig {
-        Some(path) => Enrolment::Administrator(path, Vec::from_iter(command.pod_range)),
+        Some(path) => {
+            Enrolment::Administrator(path, command.pod_range.map(|it| it.0).unwrap_or_default())
+        }
         None => Enrolment::Worker(command.join, token),
     };
     enrolment.check(&command.data_dir, &command.host).await?;

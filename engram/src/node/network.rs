@@ -1,30 +1,42 @@
-//! The pod network: a bridge with the node's pod range, and a route to the range of each other
-//! node.
+//! The pod network: a bridge with the node's pod ranges, and a route to the ranges of each other
+//! node, which is direct or leads through a VXLAN tunnel.
+
+mod keeper;
+mod links;
+mod server;
+mod tables;
 
 use std::fs;
-use std::net::Ipv4Addr;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
-use controllers::joining::NodeSummary;
 use controllers::network::ip_range::IpRange;
 use serde_json::{Value, json};
 
-use super::firewall;
+use super::firewall::{self, PodTraffic};
 use super::host::{NodeHost, RUN_FOLDER, write_private};
 use super::programs::run_line;
 use super::routes::{ClusterRanges, Routes};
+pub(super) use keeper::NetworkKeeper;
+pub(crate) use server::route_to_pods;
 
 pub(super) const BRIDGE: &str = "engram0";
+pub(super) const TUNNEL: &str = "engram-vxlan";
+/// The UDP port of the tunnel. Compat: flannel and k3s use the same port, so firewalls often have
+/// it open, and VXLAN networks on the standard port 4789 are not disturbed.
+pub(super) const TUNNEL_PORT: u16 = 8472;
 pub(super) const CNI_FOLDER: &str = "/run/engram/cni";
 /// The address on which each node's CoreDNS listens. Compat: this is the usual address of
 /// Kubernetes' node-local DNS.
 pub(super) const DNS_ADDRESS: &str = "169.254.20.10";
-/// The routing protocol number that marks Engram's routes. No routing daemon uses this number.
+/// The routing protocol number that marks a node's routes. No routing daemon uses this number.
 const PROTOCOL: &str = "proto 101";
 /// The sysctl that passes bridged traffic through iptables. Without it, Service responses between
 /// two pods on one bridge are not translated back.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+/// The size of the Ethernet, VXLAN, UDP and IPv4 headers around a packet in the tunnel.
+const TUNNEL_HEADER_BYTES: u64 = 50;
+const IPV6_MTU_MIN: u64 = 1280;
 
 /// Creates the bridge and adds the DNS address.
 pub(super) async fn prepare() -> Result<()> {
@@ -34,104 +46,105 @@ pub(super) async fn prepare() -> Result<()> {
     for setting in [BRIDGE_FILTER, "/proc/sys/net/ipv4/ip_forward"] {
         fs::write(setting, "1").with_context(|| format!("cannot set {setting}"))?;
     }
-    if !has_bridge().await {
-        // Without a fixed MAC address, a bridge changes its address as pods come and go.
-        run_line(&format!("ip link add {BRIDGE} address 02:65:6e:67:72:00 up type bridge")).await?;
-    }
+    links::ensure_bridge().await?;
     run_line(&format!("ip address replace {DNS_ADDRESS}/32 dev lo scope host")).await.map(drop)
 }
 
-/// Removes the bridge, the routes and the rules. IP forwarding stays enabled, because other
-/// programs may have come to depend on it.
+/// Removes the bridge, the tunnel, the routes and the rules. IP forwarding stays enabled, because
+/// other programs may have come to depend on it.
 pub(super) async fn remove(host: &NodeHost) -> Result<()> {
     if host.flags.uses_ipvs() {
         run_line("kube-proxy --cleanup").await?;
     }
-    if has_bridge().await {
-        run_line(&format!("ip link delete {BRIDGE}")).await?;
-    }
-    run_line(&format!("ip route flush {PROTOCOL}")).await?;
+    links::delete(BRIDGE).await?;
+    links::delete(TUNNEL).await?;
+    tables::set_routes(PROTOCOL, [].into()).await?;
     run_line(&format!("ip address flush dev lo to {DNS_ADDRESS}/32")).await?;
     firewall::remove().await
 }
 
-async fn has_bridge() -> bool {
-    run_line(&format!("ip link show {BRIDGE}")).await.is_ok()
-}
-
-/// The desired network configuration of this node: its pod range, the routes to other nodes and the
-/// Service range.
+/// The desired network configuration of this node.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct PodNetwork {
-    own: IpRange,
-    pub(super) routes: Routes,
-    services: IpRange,
+struct PodNetwork {
+    /// The node's pod ranges, with IPv4 first.
+    own: Vec<IpRange>,
+    routes: Routes,
+    cluster: ClusterRanges,
+    /// The MTU of the interface that has the node's address.
+    uplink_mtu: u64,
 }
 
 impl PodNetwork {
-    /// Computes the network configuration from the cluster's nodes. Returns `None` until this node
-    /// has a pod range.
-    pub(super) fn from_nodes(
-        host: &NodeHost,
-        nodes: &[NodeSummary],
-        cluster: ClusterRanges,
-    ) -> Option<Self> {
-        let own = nodes.iter().find(|node| node.name == host.name)?.pod_range?;
-        let routes = Routes::choose((&host.name, host.address, own), nodes, cluster);
-        Some(Self { own, routes, services: cluster.services })
-    }
-
-    /// Applies the configuration to the machine. *Errors*: if one route cannot be added, the other
-    /// routes are still added.
-    pub(super) async fn apply(&self, host: &NodeHost) -> Result<()> {
-        firewall::install(self.own, &self.routes.via.keys().copied().collect::<Vec<_>>()).await?;
-        // Order: writing the CNI configuration makes the node ready, so the firewall rules come
-        // first.
-        let plugins = self.plugins(mtu(host.address).await?);
-        write_private(&format!("{CNI_FOLDER}/engram.conflist"), &plugins.to_string())?;
+    /// Applies the configuration to the machine, and returns the faults that affect only a part of
+    /// the traffic, each with the reason for its event. *Errors*: pods cannot run.
+    async fn apply(&self, host: &NodeHost) -> Result<Vec<(&'static str, anyhow::Error)>> {
+        if self.is_dual_stack() {
+            links::enable_ipv6_forwarding()?;
+        }
+        let traffic = self.traffic(host);
+        // Order: the tunnel exists only while the rules that guard its port do.
+        if traffic.peers.is_empty() {
+            links::delete(TUNNEL).await?;
+        }
+        firewall::install(&traffic, host.flags.uses_nftables()).await?;
+        let opened = firewall::open_host_firewalls(&traffic).await;
+        let tunnel = self.connect_tunnel(&traffic).await;
+        let mut routes = tables::routes_to_pods(&self.routes);
         // A request to an unused Service address must not leave through the default route.
-        let mut wanted =
-            vec![format!("{} dev {BRIDGE} scope link src {}", self.services, host.address)];
-        wanted.extend(
-            self.routes.via.iter().map(|(range, address)| format!("{range} via {address}")),
+        routes.extend(self.cluster.services.iter().filter_map(|range| match range.is_v6() {
+            true => self.is_dual_stack().then(|| format!("{range} dev {BRIDGE}")),
+            false => Some(format!("{range} dev {BRIDGE} src {}", host.address)),
+        }));
+        let routed = tables::set_routes(PROTOCOL, routes).await.context(
+            "cannot add a route; its range must be unused, and a node of an earlier release must \
+             be on this node's subnet",
         );
-        for line in run_line(&format!("ip route show {PROTOCOL}")).await?.lines() {
-            match wanted.iter().position(|route| line.starts_with(&format!("{route} "))) {
-                Some(at) => drop(wanted.swap_remove(at)),
-                None => {
-                    let range = line.split(' ').next().unwrap_or_default();
-                    run_line(&format!("ip route delete {range} {PROTOCOL}")).await?;
-                }
-            }
-        }
-        let mut outcome = Ok(());
-        for route in wanted {
-            let added = run_line(&format!("ip route add {route} {PROTOCOL}")).await;
-            outcome = outcome.and(added.map(drop).with_context(|| {
-                format!("cannot route {route}; nodes must share a network, and ranges be unused")
-            }));
-        }
-        outcome
+        // Order: writing the CNI configuration makes the node ready, so it comes last.
+        write_private(&format!("{CNI_FOLDER}/engram.conflist"), &self.plugins().to_string())?;
+        let outcomes = [("FirewallBlocksPods", opened), ("PodNetworkFailed", tunnel.and(routed))];
+        Ok(outcomes.into_iter().filter_map(|(reason, it)| Some((reason, it.err()?))).collect())
     }
 
-    fn plugins(&self, mtu: u64) -> Value {
+    async fn connect_tunnel(&self, traffic: &PodTraffic) -> Result<()> {
+        if traffic.peers.is_empty() {
+            return Ok(());
+        }
+        links::ensure_tunnel(traffic.address, &self.own, self.mtu()).await.with_context(|| {
+            format!("VXLAN needs the kernel module vxlan and the UDP port {TUNNEL_PORT}")
+        })?;
+        tables::set_tunnel_peers(&self.routes).await
+    }
+
+    fn is_dual_stack(&self) -> bool {
+        self.own.iter().any(|range| range.is_v6())
+    }
+
+    fn traffic(&self, host: &NodeHost) -> PodTraffic {
+        let mut pods = self.cluster.pods.clone();
+        let is_unlisted =
+            |range: &&IpRange| !self.cluster.pods.iter().any(|it| it.contains(**range));
+        pods.extend(self.own.iter().chain(self.routes.via.keys()).filter(is_unlisted));
+        let peers = self.routes.tunnels().map(|(_, peer)| peer).collect();
+        PodTraffic { address: host.address, own: self.own.clone(), pods, peers }
+    }
+
+    /// Returns the MTU of pods. It always leaves space for the tunnel's headers, because a running
+    /// pod keeps its MTU when the first node of another subnet joins.
+    fn mtu(&self) -> u64 {
+        // The loopback interface's MTU is higher than a bridge accepts.
+        let mtu = self.uplink_mtu.min(9000).saturating_sub(TUNNEL_HEADER_BYTES);
+        if self.is_dual_stack() { mtu.max(IPV6_MTU_MIN) } else { mtu }
+    }
+
+    fn plugins(&self) -> Value {
+        let ranges: Value = self.own.iter().map(|it| json!([{"subnet": it.to_string()}])).collect();
         let addresses = json!({
-            "type": "host-local", "ranges": [[{"subnet": self.own.to_string()}]],
-            "dataDir": format!("{RUN_FOLDER}/addresses"),
+            "type": "host-local", "ranges": ranges, "dataDir": format!("{RUN_FOLDER}/addresses"),
         });
         json!({"cniVersion": "1.0.0", "name": "engram", "plugins": [
             {"type": "bridge", "bridge": BRIDGE, "isDefaultGateway": true, "forceAddress": true,
-             "hairpinMode": true, "mtu": mtu, "ipam": addresses},
+             "hairpinMode": true, "mtu": self.mtu(), "ipam": addresses},
             {"type": "portmap", "capabilities": {"portMappings": true}},
         ]})
     }
-}
-
-/// Returns the MTU of the interface that has this address.
-async fn mtu(address: Ipv4Addr) -> Result<u64> {
-    let text = run_line(&format!("ip address show to {address}/32")).await?;
-    let mtu = text.split(' ').skip_while(|word| *word != "mtu").nth(1);
-    let mtu: Option<u64> = mtu.and_then(|number| number.parse().ok());
-    // Cap the MTU, because the loopback interface's MTU is higher than a bridge accepts.
-    Ok(mtu.with_context(|| format!("the machine has lost its address {address}"))?.min(9000))
 }

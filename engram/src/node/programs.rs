@@ -43,6 +43,10 @@ pub(super) fn check(flags: &HostFlags) -> Result<()> {
     packages.dedup();
     packages
         .extend(list_plugin_folders().next().is_none().then_some("containernetworking-plugins"));
+    if flags.uses_nftables() {
+        packages.retain(|package| *package != "iptables");
+        packages.extend(missing(&[("nft", "nftables")]));
+    }
     if flags.uses_ipvs() {
         packages.extend(missing(&[("ipset", "ipset")]));
     }

@@ -54,6 +54,11 @@ async fn invalid_node_flags_are_reported() {
         ("dev --containers --pod-range 10.96.0.0/12", "overlap"),
         ("dev --containers --pod-range 10.1.0.0/25", "from /12 to /24"),
         ("dev --containers --service-range fd00::/112", "not IPv4"),
+        ("dev --containers --pod-range 10.1.0.0/16,fd00::/56", "in both --pod-range and"),
+        ("dev --containers --pod-range 10.1.0.0/16,10.2.0.0/16", "only one IPv6 range"),
+        ("dev --containers --pod-range 10.1.0.0/16,", "a range is empty"),
+        ("dev --pod-range 10.1.0.0/16", "need --containers"),
+        ("node --node-ip fd00::1,192.0.2.1", "an IPv4 address, optionally followed"),
         ("dev --containers --data-dir old", "has simulated nodes"),
     ] {
         assert_fails_with(folder.path(), line, expected).await;
