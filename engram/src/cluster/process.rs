@@ -108,6 +108,7 @@ pub(crate) async fn run(
         sidecar: Some(Box::new(sidecar)),
         failures: Some(failed),
         connections_reserved: limit,
+        accepts_restart: true,
         ..MemberProcess::default()
     };
     let result = tokio::task::spawn_blocking(move || process.run(config)).await?;

@@ -16,6 +16,7 @@ use super::keys::Keyring;
 use super::parts::ServerParts;
 use super::probe::ServerPorts;
 use super::process;
+use crate::system::service::Unit;
 
 #[derive(Debug, Args)]
 pub(crate) struct InitCommand {
@@ -84,12 +85,23 @@ impl ServerLaunch {
         created.inspect_err(|_| drop(self.folder.discard_setup()))
     }
 
-    /// Saves the server's settings if they are valid, and runs it until it is stopped.
+    /// Saves the server's settings if they are valid, and runs it until it is stopped, or leaves
+    /// that to the packaged unit.
     pub(crate) async fn start(self, mut local: LocalServer) -> Result<()> {
         process::check_phase(&local)?;
         let parts = ServerParts::read(&mut local)?;
         let ports = self.ports.map_or_else(|| ServerPorts::open(&local.state.server), Ok)?;
         local.save()?;
+        if !self.foreground && Unit::CLUSTER.is_usable(&self.folder.0) {
+            drop((parts, ports, self.lock));
+            // The cluster may need the vote of a joined server, so its unit keeps trying.
+            match local.state.phase {
+                ServerPhase::Creating => Unit::CLUSTER.start_or_disable().await?,
+                _ => Unit::CLUSTER.enable_and_start().await?,
+            }
+            self.banner.print(&local, &Unit::CLUSTER.describe()).await;
+            return Ok(());
+        }
         let result = process::run(local, parts, ports.into_api_port(), self.banner).await;
         drop(self.lock);
         result

@@ -36,6 +36,10 @@ pub(super) async fn mount(host: &NodeHost) -> Result<()> {
         ));
         return Ok(());
     }
+    // A killed node has left its mount, and its data directory has been deleted since.
+    if fs::metadata(STANDARD_PATH).is_ok_and(|folder| folder.nlink() == 0) {
+        programs::run(&["umount", "--lazy", STANDARD_PATH], "").await?;
+    }
     host.write(MARKER, "")?;
     fs::set_permissions(&own, fs::Permissions::from_mode(0o750))?;
     fs::create_dir_all(STANDARD_PATH).with_context(|| format!("cannot create {STANDARD_PATH}"))?;

@@ -67,7 +67,7 @@ async fn start(args: &[OsString], server: &str, token: &str) -> Result<()> {
     }
     let join = quote_words(&[format!("--join={server}")]);
     write_private(JOIN_FILE, &format!("JOIN_FLAGS={join}\nENGRAM_JOIN_TOKEN={token}\n"))?;
-    let outcome = Unit::NODE.enable_and_start().await;
+    let outcome = Unit::NODE.start_or_disable().await;
     if outcome.is_err() && !flags.is_empty() && !Unit::NODE.has_process().await {
         write_private(SETTINGS_FILE, &earlier)?;
     }

@@ -55,6 +55,8 @@ pub(crate) struct MemberProcess {
     pub(crate) failures: Option<mpsc::Receiver<anyhow::Error>>,
     /// The number of connections that other listeners of the process may have open.
     pub(crate) connections_reserved: usize,
+    /// Whether SIGQUIT stops the process cleanly, for a restart.
+    pub(crate) accepts_restart: bool,
 }
 
 /// The number of threads for a member's own tasks and for metrics. Clients, consensus, the log and
@@ -100,7 +102,9 @@ impl MemberProcess {
 
     async fn run_until_shutdown(&mut self, mut config: ServerConfig) -> Result<()> {
         let began = Instant::now();
-        let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
+        let listen =
+            if self.accepts_restart { ShutdownSignals::with_restart } else { ShutdownSignals::new };
+        let mut signals = listen().context("cannot listen for signals")?;
         let Some(()) = signals.run_until_signal(founding::check(&mut config)).await? else {
             return Ok(());
         };

@@ -54,10 +54,8 @@ impl Unit {
     }
 
     /// Enables the unit, starts or restarts it, and waits until it is ready. *Errors*: the unit's
-    /// own error, after which a unit that was disabled is disabled again; or a timeout, after which
-    /// the unit keeps trying.
+    /// own error, or a timeout. The unit keeps trying.
     pub(crate) async fn enable_and_start(self) -> Result<()> {
-        let was_enabled = self.read_property("UnitFileState").await? == "enabled";
         systemctl(&["enable", self.name]).await?;
         let args = ["restart", self.name];
         let mut restart = std::pin::pin!(systemctl(&args));
@@ -83,10 +81,19 @@ impl Unit {
         // If this fails, the journal may lack the last lines, and systemctl's error is reported.
         drop(run("journalctl", &["--sync"]).await);
         let cause = self.read_last_message().await.map_or(error, |message| anyhow!(message));
-        if !was_enabled {
+        Err(cause.context(format!("{} did not start", self.name)))
+    }
+
+    /// Works like [`Self::enable_and_start`], but a unit that fails is disabled again if it was
+    /// disabled before.
+    pub(crate) async fn start_or_disable(self) -> Result<()> {
+        let was_enabled = self.read_property("UnitFileState").await? == "enabled";
+        let began = Instant::now();
+        let outcome = self.enable_and_start().await;
+        if outcome.is_err() && !was_enabled && began.elapsed() < READY_TIMEOUT {
             self.disable().await?;
         }
-        Err(cause.context(format!("{} did not start", self.name)))
+        outcome
     }
 
     /// Stops the unit and its pods, and waits until its process has exited.
