@@ -12,12 +12,15 @@ use apiserver::rest::{Connections, Health};
 use apiserver::serve::{self, Server};
 use controller_runtime::Client;
 use controllers::access::service_accounts::wait_for_default_account;
+use controllers::joining::{ControlPlaneState, JoinError, ListedServer, OwnNode, admit_nodes};
+use futures::FutureExt as _;
 use server::Member;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::context::{ServerContext, StartStage};
+use super::keys::{CaName, Keyring};
 use super::parts::KubernetesParts;
 use super::process::PROGRESS_INTERVAL;
 use super::records::ROOT;
@@ -58,6 +61,7 @@ pub(crate) async fn run(
     let stop = CancellationToken::new();
     let campaign = controllers::run_campaigning(client.clone(), manager.options, stop.clone());
     let campaign = tokio::spawn(campaign);
+    start_admitting_nodes(&context, node.as_deref());
     let mut node_task = None;
     let running = async {
         prepare_cluster(&context, &client).await;
@@ -121,14 +125,41 @@ async fn create_defaults(context: &ServerContext) -> Result<()> {
     Ok(())
 }
 
+/// Admits nodes in the background until the server stops. `own` is the server's own node.
+fn start_admitting_nodes(context: &Arc<ServerContext>, own: Option<&NodeHost>) {
+    let reader = Arc::clone(context);
+    let source = Arc::new(move || {
+        let state = read_state(Arc::clone(&reader));
+        state.map(|it| it.map_err(|error| JoinError::Input(format!("{error:#}")))).boxed()
+    });
+    let admitting = admit_nodes(
+        context.local.folder.pki().admin_kubeconfig(),
+        context.local.state.cluster.pod_ranges.clone(),
+        own.map(|host| OwnNode { name: host.name.clone(), address: host.address.into() }),
+        source,
+        context.shutdown.clone(),
+    );
+    context.spawn(admitting.map(Ok));
+}
+
+async fn read_state(context: Arc<ServerContext>) -> Result<ControlPlaneState> {
+    let records = context.store()?.servers().await?;
+    let keyring = Keyring::load(&context.local.folder.0)?;
+    let servers =
+        records.iter().map(|it| ListedServer { name: it.name.clone(), address: it.api_address() });
+    Ok(ControlPlaneState {
+        servers: servers.collect(),
+        other_names: records.into_iter().flat_map(|it| it.tls_sans).collect(),
+        ca_bundle: keyring.ca_bundle(CaName::Kubernetes),
+        generation: keyring.generation,
+    })
+}
+
 /// Starts the node until it succeeds. `task` holds the latest attempt, for the caller to stop.
 async fn start_node(context: &ServerContext, host: &Arc<NodeHost>, task: &mut Option<NodeTask>) {
     loop {
         let kubeconfig = context.local.folder.pki().admin_kubeconfig();
-        let node = NodeTask::start(
-            Arc::clone(host),
-            Enrolment::Administrator(kubeconfig, Default::default()),
-        );
+        let node = NodeTask::start(Arc::clone(host), Enrolment::Server(kubeconfig));
         let Err(error) = task.insert(node).ready().await else { return };
         help::print_error(&format!("the server runs, but its node must start again: {error:#}"));
         sleep(PROGRESS_INTERVAL).await;

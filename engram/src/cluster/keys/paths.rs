@@ -118,7 +118,9 @@ impl PkiPaths {
             ("cluster-signing-cert-file", self.file(SIGNER)),
             ("cluster-signing-key-file", self.file(SIGNER)),
         ];
-        let duration = format!("--cluster-signing-duration={}s", lifetime.as_secs());
+        // A kubelet counts the five minutes of backdating as lifetime, so it would renew a
+        // certificate of under two minutes continuously.
+        let duration = format!("--cluster-signing-duration={}s", lifetime.as_secs().max(120));
         format_flags(&files, &["--use-service-account-credentials", &duration])
     }
 
