@@ -101,7 +101,7 @@ async fn abandoned_joins_block_neither_writes_nor_their_names_and_addresses() {
     second.start(&format!("{join} {}", second.flags())).await;
     assert_eq!(first.count_members().await, (2, 0));
     let records = first.ctl("get --prefix --keys-only /engram/cluster/servers/").await;
-    assert_eq!(records.split_whitespace().count(), 2, "{records}");
+    assert_eq!(records.matches("/servers/").count(), 2, "{records}");
 }
 
 #[tokio::test]

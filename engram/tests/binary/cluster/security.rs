@@ -21,7 +21,8 @@ async fn kubernetes_is_secure_and_complete_by_default() {
     let [server] = start_cluster("").await;
     let kubectl = server.kubectl();
     kubectl.ok("create secret generic one --from-literal=key=value").await;
-    assert!(server.ctl("get /registry/secrets/default/one").await.contains("\nk8s:enc:"));
+    let stored = server.ctl("get /registry/secrets/default/one --print-value-only").await;
+    assert!(stored.starts_with("k8s:enc:"), "{stored}");
     let as_node = "--as=system:node:a --as-group=system:nodes";
     for user in ["--as=ann", as_node] {
         assert!(kubectl.run(&format!("get secret one {user}")).await.1.contains("Forbidden"));
