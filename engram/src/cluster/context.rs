@@ -28,6 +28,8 @@ pub(crate) struct ServerContext {
     /// The storage of the API server, once that has started.
     pub(crate) encrypted_storage: OnceLock<EncryptedStorage>,
     pub(crate) stage: watch::Sender<StartStage>,
+    /// The manifests that are not applied, each with its file and the cause.
+    pub(crate) manifest_problems: watch::Sender<Vec<String>>,
     /// Cancelled when the server begins to stop.
     pub(crate) shutdown: CancellationToken,
     pub(crate) failures: mpsc::Sender<anyhow::Error>,

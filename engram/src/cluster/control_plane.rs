@@ -3,6 +3,7 @@
 //! Invariant: once the API server has started, no failure here ends the process, because the other
 //! servers depend on its store member. The parts stop in the reverse order of their start.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +17,13 @@ use controllers::joining::{ControlPlaneState, JoinError, ListedServer, OwnNode, 
 use futures::FutureExt as _;
 use server::Member;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::context::{ServerContext, StartStage};
 use super::keys::{CaName, Keyring};
+use super::manifests;
 use super::parts::KubernetesParts;
 use super::process::PROGRESS_INTERVAL;
 use super::records::ROOT;
@@ -62,9 +65,11 @@ pub(crate) async fn run(
     let campaign = controllers::run_campaigning(client.clone(), manager.options, stop.clone());
     let campaign = tokio::spawn(campaign);
     start_admitting_nodes(&context, node.as_deref());
+    let routing = node.is_none().then(|| start_routing(&context, &client)).flatten();
     let mut node_task = None;
     let running = async {
         prepare_cluster(&context, &client).await;
+        context.spawn(manifests::follow(Arc::clone(&context), client.clone()));
         if let Some(host) = &node {
             start_node(&context, host, &mut node_task).await;
         }
@@ -76,11 +81,23 @@ pub(crate) async fn run(
         Some(node) => node.stop().await,
         None => Ok(()),
     };
+    if let Some(routing) = routing {
+        drop(routing.await);
+    }
     stop.cancel();
     // The next leader repeats work that does not finish in time.
     drop(timeout(manager.shutdown_timeout, campaign).await);
     let _ = timeout(drain_timeout, server.stop()).await;
     stopped
+}
+
+/// Keeps routes to the pods until the server stops, if nodes can be on the server's subnet.
+fn start_routing(context: &ServerContext, client: &Client) -> Option<JoinHandle<()>> {
+    let state = &context.local.state;
+    let IpAddr::V4(address) = state.server.address else { return None };
+    let (pods, shutdown) = (state.cluster.pod_ranges.clone(), context.shutdown.clone());
+    let routing = crate::node::route_to_pods(client.clone(), address, pods, shutdown);
+    (!address.is_loopback()).then(|| tokio::spawn(routing))
 }
 
 async fn start_apiserver(

@@ -11,8 +11,8 @@ use go_text::duration;
 use rustls::pki_types::ServerName;
 
 use super::keys::CERTIFICATE_LIFETIME_MIN;
-use super::ranges::{RangeFlags, RangeList, ensure_disjoint};
 use super::settings::{ClusterSettings, ServerRecord};
+use crate::node::ranges::{RangeFlags, RangeList, ensure_disjoint};
 use crate::node::{HostFlags, NodeCommand};
 use crate::system::machine;
 

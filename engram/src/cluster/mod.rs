@@ -17,11 +17,10 @@ mod folder;
 mod join;
 mod keys;
 mod management;
+mod manifests;
 mod parts;
 mod probe;
 mod process;
-#[path = "../node/ranges.rs"]
-mod ranges;
 mod records;
 mod settings;
 mod setup;

@@ -13,10 +13,10 @@ use server::config::{self, Resolution};
 
 use super::folder::{LocalServer, ServerPhase, ServerState};
 use super::keys::write_pki;
-use super::ranges::RangeList;
 use crate::apiserver::ApiServerSetup;
 use crate::controllers::{CalledAs, ControllersSetup};
 use crate::node::NodeHost;
+use crate::node::ranges::RangeList;
 
 /// The flags that a user cannot pass to a part, in addition to those that the server sets.
 const FORBIDDEN: [&str; 11] = [

@@ -85,6 +85,7 @@ pub(crate) async fn run(
         local,
         member: OnceLock::new(),
         encrypted_storage: OnceLock::new(),
+        manifest_problems: watch::Sender::default(),
         stage: watch::Sender::new(StartStage::Starting),
         shutdown: CancellationToken::new(),
         failures,

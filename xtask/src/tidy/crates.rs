@@ -318,6 +318,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "watch",
             "accept",
             "server",
+            "schema",
             "api_storage",
             "admission",
             "apiserver",

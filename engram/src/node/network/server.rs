@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use controller_runtime::Client;
 use controllers::joining::{ClusterApi, NodeSummary, NodeWatch};
 use controllers::network::ip_range::IpRange;
 use tokio_util::sync::CancellationToken;
@@ -24,14 +25,18 @@ const PASS_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maintains the routes of the server at `address` until `shutdown`, and then removes them.
 pub(crate) async fn route_to_pods(
-    api: ClusterApi,
+    client: Client,
     address: Ipv4Addr,
     pods: Vec<IpRange>,
     shutdown: CancellationToken,
 ) {
     let cluster = ClusterRanges { pods, services: Vec::new() };
-    let mut routes =
-        ServerRoutes { watch: NodeWatch::start(&api), address, cluster, has_routes: false };
+    let mut routes = ServerRoutes {
+        watch: NodeWatch::start(&ClusterApi(client)),
+        address,
+        cluster,
+        has_routes: false,
+    };
     shutdown.run_until_cancelled(routes.follow_nodes()).await;
     if routes.has_routes
         && let Err(error) = tables::set_routes(MARK, [].into()).await
