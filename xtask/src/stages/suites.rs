@@ -158,6 +158,12 @@ pub(crate) const SUITES: &[Suite] = &[
     script("node and machine", 5, "jepsen-like-tests/cluster/node/host.sh")
         .needs("root, node, containerd-2, last-release"),
     on_nodes("joins of servers", 2, "jepsen-like-tests/cluster/node/joins.sh"),
+    on_nodes("nodes on two subnets", 8, "jepsen-like-tests/cluster/node/subnets.sh")
+        .needs("root, node, firewalls, last-release"),
+    on_nodes("host firewalls", 6, "jepsen-like-tests/cluster/node/firewalls.sh")
+        .needs("root, node, firewalls"),
+    on_nodes("many nodes", 4, "jepsen-like-tests/cluster/node/many-nodes.sh")
+        .needs("root, node, firewalls"),
     on_nodes("node faults", 10, "jepsen-like-tests/cluster/node/faults.sh"),
     on_nodes("node footprint", 4, "jepsen-like-tests/cluster/node/footprint.sh").on_release_build(),
     on_nodes("containers", 1, "jepsen-like-tests/cluster/node/sample.sh").whole_in_test(),
