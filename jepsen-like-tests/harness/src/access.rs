@@ -27,6 +27,8 @@ use crate::trust;
 
 /// The timeout for establishing a connection.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+/// The interval and the timeout of keepalive pings. *Source*: the shortest interval of Go's gRPC.
+const KEEPALIVE: Duration = Duration::from_secs(10);
 const HTTPS_PORT: u16 = 443;
 
 /// A gRPC channel that adds the auth token, if there is one, to every request.
@@ -51,13 +53,14 @@ pub struct ClientAccess {
     url: String,
     tls: Option<Arc<ClientConfig>>,
     token: ClientToken,
+    has_keepalive: bool,
 }
 
 impl ClientAccess {
     /// Returns the settings for an endpoint without TLS or authentication.
     #[must_use]
     pub fn plain(url: &str) -> Self {
-        Self { url: url.to_owned(), tls: None, token: ClientToken::default() }
+        Self { url: url.to_owned(), tls: None, token: ClientToken::default(), has_keepalive: false }
     }
 
     /// Returns the settings for several endpoints without TLS or authentication.
@@ -70,6 +73,12 @@ impl ClientAccess {
     #[must_use]
     pub fn with_tls(url: &str, tls: Arc<ClientConfig>) -> Self {
         Self { tls: Some(tls), ..Self::plain(url) }
+    }
+
+    /// Makes connections send pings, so that a watch ends when its server has lost power.
+    #[must_use]
+    pub fn with_keepalive(self) -> Self {
+        Self { has_keepalive: true, ..self }
     }
 
     /// Adds a user's auth token to the settings.
@@ -131,7 +140,12 @@ impl ClientAccess {
             Some(rest) => format!("http://{rest}"),
             None => self.url.clone(),
         };
-        let endpoint = Endpoint::from_shared(url)?;
+        let mut endpoint = Endpoint::from_shared(url)?;
+        if self.has_keepalive {
+            // hyper regards a connection as idle once its channel is dropped, even during a watch.
+            endpoint = endpoint.keep_alive_while_idle(true);
+            endpoint = endpoint.http2_keep_alive_interval(KEEPALIVE).keep_alive_timeout(KEEPALIVE);
+        }
         Ok(endpoint.connect_timeout(CONNECT_DEADLINE).tcp_nodelay(true))
     }
 }

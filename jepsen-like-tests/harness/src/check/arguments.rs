@@ -64,6 +64,9 @@ pub struct CheckArguments {
     /// Duration of the check, in seconds [default: 10]
     #[arg(long, conflicts_with = "binary", help_heading = "With --endpoints")]
     pub(super) seconds: Option<u64>,
+    /// Record one history at a lower rate, so that members may be down except at its start and end
+    #[arg(long, conflicts_with = "binary", help_heading = "With --endpoints")]
+    pub(super) outages: bool,
     /// Prefix for all test keys; it must not be in use [default: a random prefix]
     #[arg(long, conflicts_with = "binary", help_heading = "With --endpoints")]
     pub(super) prefix: Option<String>,
@@ -88,9 +91,15 @@ pub struct CheckArguments {
 }
 
 impl CheckArguments {
-    /// Returns the arguments for checking a running cluster below a prefix.
+    /// Returns the arguments for a short check of a running cluster below a prefix.
     pub(super) fn for_endpoint(url: &str, prefix: &str) -> Self {
-        Self { endpoints: vec![url.to_owned()], prefix: Some(prefix.to_owned()), ..Self::default() }
+        Self {
+            endpoints: vec![url.to_owned()],
+            prefix: Some(prefix.to_owned()),
+            seed: 1,
+            seconds: Some(2),
+            ..Self::default()
+        }
     }
 
     /// Returns the command line that repeats this check, without the password.
@@ -113,6 +122,9 @@ impl CheckArguments {
         add("--cacert", path(&self.cacert));
         add("--cert", path(&self.cert));
         add("--key", path(&self.key));
+        if self.outages {
+            args.push("--outages".to_owned());
+        }
         if self.insecure_skip_tls_verify {
             args.push("--insecure-skip-tls-verify".to_owned());
         }

@@ -140,7 +140,8 @@ async fn check_prefix_isolation(program: &Path, folder: &Path) -> Result<()> {
     let (sites, prefix) = running_cluster::prepare(&arguments).await?;
     let (_never, interrupted) = watch::channel(false);
     let mut report = CheckReport::default();
-    running_cluster::run_and_clean_up(&sites, &prefix, (1, 2), interrupted, &mut report).await?;
+    running_cluster::run_and_clean_up(&sites, &prefix, &arguments, interrupted, &mut report)
+        .await?;
     ensure!(report.counts.completed > 0, "no client got a response");
     ensure!(report.findings.is_empty(), "{}", report.summary());
     ensure!(running_cluster::count(site, PREFIX).await? == 0, "the prefix was not removed");

@@ -30,6 +30,8 @@ use crate::trust::Trust;
 /// The number of clients that read and write, and each client's delay between requests. Together
 /// they send a few hundred requests per second.
 const CLIENTS: (usize, Duration) = (4, Duration::from_millis(10));
+/// The clients of a check with outages, whose single history can last many minutes.
+const CLIENTS_WITH_OUTAGES: (usize, Duration) = (6, Duration::from_millis(200));
 /// The default duration of the check.
 const SECONDS: u64 = 10;
 /// The maximum duration of one round.
@@ -46,7 +48,7 @@ const LATE_REQUEST: Duration = Duration::from_secs(3);
 /// *Errors*: an endpoint cannot be used, or the prefix is in use.
 pub(super) async fn run(arguments: &CheckArguments, report: &mut CheckReport) -> Result<()> {
     let (sites, prefix) = prepare(arguments).await?;
-    let seconds = arguments.seconds.unwrap_or(SECONDS).max(1);
+    let seconds = duration_seconds(arguments);
     report.subject = format!("the running cluster at {}", arguments.endpoints.join(","));
     println!(
         "{}\n  The check writes only under {prefix:?} for {seconds} s, and then deletes those \
@@ -54,7 +56,11 @@ pub(super) async fn run(arguments: &CheckArguments, report: &mut CheckReport) ->
         report.subject
     );
     let interrupted = interrupts(&prefix)?;
-    run_and_clean_up(&sites, &prefix, (arguments.seed, seconds), interrupted, report).await
+    run_and_clean_up(&sites, &prefix, arguments, interrupted, report).await
+}
+
+fn duration_seconds(arguments: &CheckArguments) -> u64 {
+    arguments.seconds.unwrap_or(SECONDS).max(1)
 }
 
 /// Connects to the endpoints, and returns them with a prefix that no key uses.
@@ -79,11 +85,11 @@ pub(super) async fn prepare(arguments: &CheckArguments) -> Result<(Vec<Site>, St
 pub(super) async fn run_and_clean_up(
     sites: &[Site],
     prefix: &str,
-    (seed, seconds): (u64, u64),
+    arguments: &CheckArguments,
     mut interrupted: watch::Receiver<bool>,
     report: &mut CheckReport,
 ) -> Result<()> {
-    let used = run_clients(sites, prefix, (seed, seconds), &mut interrupted, report).await;
+    let used = run_clients(sites, prefix, arguments, &mut interrupted, report).await;
     if used.is_err() {
         pause::pause(LATE_REQUEST).await;
     }
@@ -95,13 +101,19 @@ pub(super) async fn run_and_clean_up(
 async fn run_clients(
     sites: &[Site],
     prefix: &str,
-    (seed, seconds): (u64, u64),
+    arguments: &CheckArguments,
     interrupted: &mut watch::Receiver<bool>,
     report: &mut CheckReport,
 ) -> Result<()> {
     let clock = Instant::now();
     let leaders = LeaderTrack::start(sites.to_vec(), clock);
-    let rounds = seconds.div_ceil(ROUND_SECONDS_MAX);
+    let seconds = duration_seconds(arguments);
+    // A round starts and ends with a write through every endpoint.
+    let (rounds, clients) = if arguments.outages {
+        (1, CLIENTS_WITH_OUTAGES)
+    } else {
+        (seconds.div_ceil(ROUND_SECONDS_MAX), CLIENTS)
+    };
     for number in 0..rounds {
         if *interrupted.borrow() {
             break;
@@ -110,9 +122,9 @@ async fn run_clients(
             sites: sites.to_vec(),
             clock,
             prefix: prefix.to_owned(),
-            seed,
+            seed: arguments.seed,
             round: number,
-            clients: CLIENTS,
+            clients,
             is_exclusive: false,
             compacts: false,
         })
@@ -177,7 +189,7 @@ async fn connect_endpoints(arguments: &CheckArguments) -> Result<Vec<Site>> {
             ClientAccess::plain(&url)
         };
         access.dial().await.map_err(|error| unreachable(endpoint, &error))?;
-        accesses.push(access);
+        accesses.push(if arguments.outages { access.with_keepalive() } else { access });
     }
     if let Some(user) = &arguments.user {
         let (name, password) = match (user.split_once(':'), &arguments.password) {
