@@ -45,6 +45,7 @@ start_systemd() {
 
 # exec_systemd ROOT: the system gets no disk or console, and can change only the kernel settings of its own network.
 exec_systemd() {
+  local own_cgroup=()
   set -eu
   [ $$ = 1 ] || { echo "systemd.sh must be sourced" >&2 && exit 2; }
   mount --bind "$1" "$1"
@@ -65,10 +66,18 @@ exec_systemd() {
   # systemd would empty /tmp.
   ln -sf /dev/null etc/tmpfiles.d/tmp.conf
   mount --mkdir --bind "$SANDBOX" ".$SANDBOX"
+  # With cgroup v1, systemd also tracks its units in the v2 hierarchy, in which the machines of a sandbox share one cgroup.
+  if [ ! -e /sys/fs/cgroup/cgroup.controllers ]; then
+    mount -t cgroup2 cgroup2 mnt
+    echo 0 >"$(mktemp -d -p mnt)/cgroup.procs"
+    umount mnt
+    own_cgroup=(unshare --cgroup)
+  fi
   pivot_root . mnt
   umount --lazy /mnt
   mount --make-rshared /
-  exec setpriv --bounding-set=-sys_module,-sys_time,-sys_rawio,-sys_boot env -i container=sandbox /lib/systemd/systemd
+  exec "${own_cgroup[@]}" setpriv --bounding-set=-sys_module,-sys_time,-sys_rawio,-sys_boot \
+    env -i container=sandbox /lib/systemd/systemd
 }
 
 if [ "${BASH_SOURCE[0]}" = "$0" ]; then exec_systemd "$1"; fi

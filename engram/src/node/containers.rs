@@ -101,6 +101,23 @@ pub(super) async fn ensure_pause_image(host: &NodeHost) -> Result<()> {
     Ok(fs::remove_dir_all(&folder)?)
 }
 
+/// Kills the shims of this node's containerd. Order: call this after all containers have stopped.
+/// Compat: containerd 2 can leave the shim of a pod that the kubelet has not removed.
+pub(super) fn kill_idle_shims() {
+    // A node in a container on this machine has a socket with the same path.
+    let Ok(namespace) = fs::read_link("/proc/self/ns/mnt") else { return };
+    for process in super::mounts::entries(Path::new("/proc")) {
+        let read = |name| fs::read_to_string(process.join(name)).unwrap_or_default();
+        if let Some(pid) = process.file_name().and_then(|it| it.to_str()?.parse().ok())
+            && read("comm") == "containerd-shim\n"
+            && read("cmdline").split('\0').any(|arg| arg == SOCKET)
+            && fs::read_link(process.join("ns/mnt")).is_ok_and(|it| it == namespace)
+        {
+            send_signal(pid, Signal::KILL);
+        }
+    }
+}
+
 /// Stops all containers. containerd then removes their mounts and their shims.
 pub(super) async fn stop_all() -> Result<()> {
     for (signal, grace_period) in SIGNALS {

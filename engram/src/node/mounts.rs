@@ -6,11 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Result, bail};
 
 use super::host::{NodeHost, RUN_FOLDER};
-use super::{kubelet_folder, programs};
+use super::{containers, kubelet_folder, programs};
 
 /// Unmounts the volumes and namespaces of pods, and removes the runtime files and cgroups of their
 /// containers.
 pub(super) async fn clear(host: &NodeHost) -> Result<()> {
+    containers::kill_idle_shims();
     kubelet_folder::unmount(host).await?;
     for folder in [host.path("kubelet"), RUN_FOLDER.to_owned()] {
         for point in mounts_below(Path::new(&folder))?.iter().rev() {
