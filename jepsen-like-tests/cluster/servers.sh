@@ -73,6 +73,7 @@ start_engram() {
 
 # stop_engram MACHINE: sends SIGTERM, and fails unless the process exits with 0.
 stop_engram() {
+  # shellcheck disable=SC2016 # The shell on the machine reads the file.
   on "$1" sh -c 'kill "$(cat /run/launched.pid)"'
   wait "${nodes[$1]}"
 }

@@ -1,23 +1,46 @@
 #!/usr/bin/env bash
 # Starts one cluster in a sandbox, and runs tests on it. A test that fails is a result, and no failure of this script.
 #
-#   side.sh ours|real NAMES-FILE RESULTS-FOLDER WORKERS NODES LIMIT
+#   side.sh ours|real NAMES-FILE RESULTS-FOLDER WORKERS NODES LIMIT SERVERS
 . "$(dirname "$0")/../cluster/checks.sh"
+. "$(dirname "$0")/../cluster/servers.sh"
 . "$(dirname "$0")/real.sh"
 begin_suite "conformance cluster" "$@"
-side=$1 names=$2 results=$3 workers=$4 node_count=$5 limit=$6 home=$ENGRAM_CACHE/conformance
+side=$1 names=$2 results=$3 workers=$4 node_count=$5 limit=$6 server_count=$7 home=$ENGRAM_CACHE/conformance
 
 serve_images() {
   on "$1" chroot "$home/registry" /agnhost fake-registry-server --port 5000 >"registry-$1.log" 2>&1 &
   soon on "$1" curl --fail http://localhost:5000/v2/
 }
 
-if [ "$side" = real ]; then start_real_cluster; else start_cluster; fi
-serve_images one
-for ((number = 2; number <= node_count; number++)); do
-  join_node "node$number"
-  serve_images "node$number"
-done
+start_on_first_node() {
+  if [ "$side" = real ]; then start_real_cluster; else start_cluster; fi
+  serve_images one
+  for ((number = 2; number <= node_count; number++)); do
+    join_node "node$number"
+    serve_images "node$number"
+  done
+}
+
+# The tests connect to the servers in turn, as through a load balancer. Every server's certificate has the address 10.96.0.1.
+start_on_servers() {
+  # The servers share their cores with the tests' pods, which can stall them for seconds.
+  local timers=(--store-arg={heartbeat-interval=500,election-timeout=5000}
+    --controllers-arg=leader-elect-{lease-duration=60s,renew-deadline=50s,retry-period=5s})
+  init_server server1 "${timers[@]}"
+  for ((number = 2; number <= server_count; number++)); do join_server "server$number" "${timers[@]}"; done
+  for ((number = 1; number <= node_count; number++)); do
+    join_worker "node$number"
+    serve_images "node$number"
+  done
+  for ((number = server_count; number >= 1; number--)); do
+    iptables -t nat -A OUTPUT -p tcp -d 10.96.0.1 -m statistic --mode nth --every "$number" --packet 0 \
+      -j DNAT --to-destination "$(address_of "server$number"):6443"
+  done
+  sed -i 's|server: .*|server: https://10.96.0.1:443|' "$KUBECONFIG"
+}
+
+if [ "$side" = ours ] && [ "$server_count" -gt 0 ]; then start_on_servers; else start_on_first_node; fi
 trap 'mkdir -p "$results/cluster" && find . -maxdepth 4 -name "*.log" -exec cp --parents -t "$results/cluster" {} +' EXIT
 
 printf '%sRegistry: localhost:5000\n' promoterE2e gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml
