@@ -47,15 +47,15 @@ check_worker() {
   soon on worker apt-get install -y ./current/engram{,-node}.deb
   # This stands for the program from Kubernetes' package, which the node must not use.
   on worker ln -s false /usr/bin/kubelet
-  holds_now "a failed join prints the unit's error" prints 'did not start: another machine is the node' engram_on worker "${join[@]}" --node-name first
+  holds_now "a failed join prints the unit's error" prints 'did not start: kubelet exited' engram_on worker "${join[@]}" --kubelet-arg=--wrong
   holds_now "and leaves the unit disabled" is disabled property worker node UnitFileState
   holds_now "with --data-dir, a node stays in the foreground" \
-    prints '^engram: another machine' engram_on worker "${join[@]}" --node-name first --data-dir /srv/own
+    prints '^engram: kubelet exited' engram_on worker "${join[@]}" --kubelet-arg=--wrong --data-dir /srv/own
   holds_now "so does a node in a user's unit" \
-    prints '^engram: another machine' on worker systemd-run --pipe /usr/bin/engram "${join[@]}" --node-name first </dev/null
+    prints '^engram: kubelet exited' on worker systemd-run --pipe /usr/bin/engram "${join[@]}" --kubelet-arg=--wrong </dev/null
   holds_now "a worker joins, and the command exits" prints 'ready in' engram_on worker "${join[@]}" --kubelet-arg "$flag"
   holds_now "its flags reach the unit unchanged" is "${flag#*=}" kubectl get node worker -o 'jsonpath={.spec.providerID}'
-  holds_now "the settings hold no token" fails on worker sh -c 'cat /etc/engram/* /run/*.env | grep -F "$0"' "${join[-1]}"
+  holds_now "the settings hold no token" fails on worker sh -c "cat /etc/engram/* /run/*.env | grep -F ${join[-1]}"
   start_pod worker
   holds "the worker runs a pod" serves worker
 }
@@ -79,6 +79,17 @@ check_failed_restart() {
   on worker sed -i /no-such-flag/d /etc/engram/node.env
 }
 
+check_driver_change() {
+  local pod
+  on worker sh -c 'systemctl start engram-node && systemctl stop engram-node'
+  engram_on worker node --join $url --token "$(engram_on first cluster token node)" --kubelet-arg=--cgroup-driver=cgroupfs >/dev/null
+  soon serves worker
+  pod=$(pod_process worker)
+  holds_now "a repeated join can select another cgroup driver" on worker grep :/kubepods/ "/proc/$pod/cgroup"
+  on worker sh -c ': >/etc/engram/node.env && systemctl restart engram-node'
+  holds "a node keeps the driver of running pods" prints '"cgroupDriver":"cgroupfs"' kubectl get --raw /api/v1/nodes/worker/proxy/configz
+}
+
 check_second_server() {
   add_debian second
   soon on second apt-get install -y ./current/engram.deb
@@ -92,6 +103,8 @@ check_second_server() {
   reboot_debian worker
   holds "after a reboot, the server runs its pod again" serves first
   holds "so does the worker" serves worker
+  soon on second apt-get install -y ./next/engram-node.deb
+  holds_now "the node package alone restarts a server, without the filter" prints 'Seccomp:.0' process_status second
   holds "the second server is removed" engram_on first cluster remove second --yes
   holds "its unit ends, and is not restarted" prints '^dead$\|^failed$' property second cluster SubState
 }
@@ -115,5 +128,6 @@ check_worker
 check_upgrade first cluster
 check_upgrade worker node
 check_failed_restart
+check_driver_change
 check_second_server
 check_purge

@@ -13,7 +13,7 @@ trap '[ $? = 0 ] || print_logs; sleep 1' EXIT
 # check CLAIM COMMAND...
 check() {
   "${@:2}" &>/tmp/last || { echo "FAILED: $*" && exit 1; }
-  echo "ok: $1"
+  echo "ok: $1 (after $SECONDS s in the guest)"
 }
 
 soon() {
@@ -45,7 +45,8 @@ ip link add lan up type dummy
 ip address add 192.0.2.1/24 dev lan
 ip route add default via 192.0.2.254
 check "the machine has only cgroup v2" is cgroup2fs stat -f -c %T /sys/fs/cgroup
-check "one command starts a server with a node" engram cluster init --node --proxy-mode nftables
+check "one command starts a server with a node" engram cluster init --node --proxy-mode nftables \
+  --controllers-arg=--leader-elect-{lease-duration=600s,renew-deadline=500s,retry-period=20s}
 check "containerd 2 loads an image" engram node load-image /opt/busybox.tar
 check "a pod is created" soon kubectl apply --validate=false -f /tmp/web.yaml
 check "it runs" soon pgrep --exact httpd

@@ -7,7 +7,7 @@ last_release=${LAST_RELEASE:-$ENGRAM_CACHE/last-release/engram}
 
 # mock FILE OUTPUT
 mock() { printf '#!/bin/sh\necho '\''%s'\''\n' "$2" | install -D /dev/stdin "$1"; }
-try_join() { PATH=$SANDBOX/mocks:$PATH on two timeout 30 engram node --join https://192.0.2.1:6443 --token "$token" --data-dir two; }
+try_join() { on two env "PATH=$SANDBOX/mocks:$PATH" timeout 30 engram node --join https://192.0.2.1:6443 --token "$token" --data-dir two; }
 
 # rejects PROGRAM VERSION MESSAGE
 rejects() {
@@ -18,11 +18,11 @@ rejects() {
 
 start_counter() {
   load_image "$(busybox_image)" "$1"
-  pod "on-$1" "echo start >>/data/starts; $idle" "nodeName: $1, volumes: [{name: data, emptyDir: {}}]" \
+  pod "counter-$1" "echo start >>/data/starts; $idle" "nodeName: $1, volumes: [{name: data, emptyDir: {}}]" \
     "volumeMounts: [{name: data, mountPath: /data}]"
   soon has_starts "$1" 1
 }
-has_starts() { prints "^$2\$" inside "on-$1" 'wc -l </data/starts'; }
+has_starts() { prints "^$2\$" inside "counter-$1" 'wc -l </data/starts'; }
 has_standard_path() { on "$1" sh -c 'grep start /var/lib/kubelet/pods/*/volumes/*/data/starts'; }
 
 check_containerd_2() {
@@ -71,12 +71,29 @@ check_foreign_folder() {
   holds_now "its files stay" on two test -e /var/lib/kubelet/pods/other
 }
 
+kill_node() {
+  on "$1" xargs --arg-file=/run/engram/node.pid kill -KILL
+  wait "${nodes[$1]}" 2>/dev/null || true
+  soon fails on "$1" pgrep -x 'kubelet|kube-proxy|containerd'
+}
+
+check_deleted_data() {
+  on two rm -r two /var/lib/kubelet/pods
+  kubectl delete node two >/dev/null
+  join_node two --node-name killed
+  kill_node two
+  on two rm -r two
+  kubectl delete node killed >/dev/null
+  join_node two --node-name new
+  holds_now "the mount of a killed and deleted node is replaced" on two test -d /var/lib/kubelet/pods
+  stop_node two
+}
+
 check_released_node() {
   mkdir released && ln -s "$last_release" released/engram
   PATH=$SANDBOX/released:$PATH join_node three
   start_counter three
-  on three sh -c 'kill -KILL "$(cat /run/engram/node.pid)"'
-  wait "${nodes[three]}" 2>/dev/null || true
+  kill_node three
   PATH=$ENGRAM_CACHE/containerd-2:$PATH join_node three
   holds "a pod of the last release keeps running, under containerd 2" has_starts three 1
   holds_now "its node keeps its path" fails has_standard_path three
@@ -93,12 +110,13 @@ add_machine three
 mkdir -p layers/{lower,upper,work}
 mount --mkdir -t overlay -o lowerdir=layers/lower,upperdir=layers/upper,workdir=layers/work overlay one
 remember_machine one
-PATH=$ENGRAM_CACHE/containerd-2:$PATH start_cluster
+PATH=$ENGRAM_CACHE/containerd-2:$PATH start_cluster --node-name one
 token=$(engram node token)
 PATH=$ENGRAM_CACHE/containerd-2:$PATH check_containerd_2
 check_standard_path
 check_versions
 check_foreign_folder
+check_deleted_data
 check_released_node
 stop_node one
 PATIENCE=10 holds "nothing stays mounted or running" is_as_before one
