@@ -100,7 +100,7 @@ impl Keyring {
     }
 
     /// Keeps the data of an adopted control plane readable, given its `EncryptionConfiguration`.
-    /// The servers then rewrite its Secrets with the cluster's key. Other resources keep their keys.
+    /// The servers then rewrite its Secrets with the cluster's key. Other resources keep theirs.
     pub(crate) fn inherit_encryption(&mut self, configuration: Option<Value>) -> Result<()> {
         let entries = configuration.and_then(|it| it["resources"].as_array().cloned());
         self.inherited_encryption = Some(entries.unwrap_or_default());
