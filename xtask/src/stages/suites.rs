@@ -164,6 +164,7 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs("root, node, firewalls"),
     on_nodes("many nodes", 4, "jepsen-like-tests/cluster/node/many-nodes.sh")
         .needs("root, node, firewalls"),
+    on_nodes("key rotation", 4, "jepsen-like-tests/cluster/node/rotation.sh"),
     on_nodes("node faults", 10, "jepsen-like-tests/cluster/node/faults.sh"),
     on_nodes("node footprint", 4, "jepsen-like-tests/cluster/node/footprint.sh").on_release_build(),
     on_nodes("containers", 1, "jepsen-like-tests/cluster/node/sample.sh").whole_in_test(),
