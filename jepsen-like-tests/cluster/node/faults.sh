@@ -6,7 +6,7 @@ begin_suite "node faults" "$@"
 check_interrupted_start() {
   engram dev --containers --nodes 3 --data-dir early >early.log 2>&1 &
   nodes[one]=$!
-  soon pgrep -x kubelet
+  soon pgrep -f '^kubelet --config'
   stop_node one
   holds_now "a start that is interrupted leaves nothing" is_as_before one
 }
