@@ -8,7 +8,7 @@ use std::sync::Arc;
 use http::HeaderValue;
 use proto::log::command;
 use proto::status::EtcdError;
-use store::auth::{AuthCaller, Call};
+use store::auth::{AuthCaller, Call, ROOT};
 
 use super::caller::CallerCredential;
 use super::tokens::{SimpleTokens, TokenClaims, TokenKind};
@@ -18,6 +18,8 @@ use crate::member::error::ServeError;
 
 /// Compat: the prefix of a token in an HTTP header.
 const BEARER: &str = "Bearer ";
+/// An auth revision that never becomes old. Permissions are still checked at apply time.
+const ANY_AUTH_REVISION: u64 = u64::MAX;
 
 /// The result of authenticating a caller.
 enum User {
@@ -50,7 +52,13 @@ impl Member {
         {
             record.set_user(name);
         }
-        Ok(self.check_permission(user, &call)?)
+        let mut identity = self.check_permission(user, &call)?;
+        // A change to any user fails the calls in flight, and only clients with a token retry them.
+        // Root's certificate, which API servers use, cannot lose its permissions.
+        if matches!(caller.credential(), CallerCredential::CommonName(name) if **name == *ROOT) {
+            identity.auth_revision = ANY_AUTH_REVISION;
+        }
+        Ok(identity)
     }
 
     /// Like [`Member::authorize`], for a request that will be proposed. This member may not have
@@ -93,7 +101,7 @@ impl Member {
     /// same.
     pub(crate) fn check_auth_revision(&self, identity: &CallerIdentity) -> Result<(), EtcdError> {
         let known = identity.auth_revision;
-        match known != 0 && known != self.reader().auth_revision() {
+        match known != 0 && known < self.reader().auth_revision() {
             true => Err(EtcdError::AuthOldRevision),
             false => Ok(()),
         }
