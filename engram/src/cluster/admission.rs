@@ -13,6 +13,7 @@ use server::version::ENGRAM_VERSION;
 use super::context::{ServerContext, StartStage};
 use super::flags::parse_server_name;
 use super::keys::Keyring;
+use super::maintenance::replace;
 use super::management::reject;
 use super::records::{StoreClient, find_member, server_key, unpack};
 use super::settings::{ClusterSettings, ServerRecord};
@@ -20,13 +21,15 @@ use super::{probe, token};
 
 pub(crate) const CHECK_CALL: &str = "v1/check-join";
 pub(crate) const ADD_CALL: &str = "v1/join";
-const CLOCK_SKEW_MAX_S: u64 = 30;
+pub(crate) const CLOCK_SKEW_MAX_S: u64 = 30;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     /// The secret of the token.
     pub(crate) secret: String,
     pub(crate) server: ServerRecord,
+    /// The name of the dead server that this server replaces.
+    pub(crate) replace: Option<String>,
     pub(crate) version: String,
     /// The joining server's clock. *Units*: Unix time in seconds.
     pub(crate) now_s: i64,
@@ -39,6 +42,8 @@ pub(crate) struct JoinOffer {
     pub(crate) keyring: Keyring,
     /// The voters that are running.
     pub(crate) voters: Vec<ServerRecord>,
+    /// The server that the join will remove.
+    pub(crate) replaced: Option<ServerRecord>,
 }
 
 /// The identity of the learner that was added.
@@ -53,6 +58,7 @@ pub(crate) struct JoinGrant {
 struct JoinPlan {
     members: Vec<pb::Member>,
     running_voters: Vec<ServerRecord>,
+    replaced: Option<ServerRecord>,
     /// The abandoned joins that hold the new server's name or address.
     abandoned: Vec<ServerRecord>,
     /// Whether an earlier attempt of this join has written the server's record.
@@ -61,14 +67,17 @@ struct JoinPlan {
 
 /// Runs the checks, and changes nothing.
 pub(crate) async fn offer(context: &ServerContext, request: &JoinRequest) -> Result<JoinOffer> {
-    let voters = check(context, request).await?.running_voters;
+    let JoinPlan { running_voters: voters, replaced, .. } = check(context, request).await?;
     let keyring = Keyring::load(&context.local.folder.0)?;
-    Ok(JoinOffer { cluster: context.local.state.cluster.clone(), keyring, voters })
+    Ok(JoinOffer { cluster: context.local.state.cluster.clone(), keyring, voters, replaced })
 }
 
 /// Runs the checks again, and adds the server.
 pub(crate) async fn add(context: &ServerContext, request: &JoinRequest) -> Result<JoinGrant> {
     let (plan, store, server) = (check(context, request).await?, context.store()?, &request.server);
+    if let Some(old) = &plan.replaced {
+        replace::remove_replaced(context, old).await?;
+    }
     for old in &plan.abandoned {
         if let Some(learner) = find_member(&plan.members, old) {
             store.remove_member(learner.id).await?;
@@ -115,7 +124,8 @@ async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPla
     let (store, new) = (context.store()?, &request.server);
     token::verify(&store, &request.secret).await?;
     check_machine(context, request, received_s).or_else(|error| reject(error.to_string()))?;
-    let (servers, members) = (store.servers().await?, store.members().await?);
+    let (mut servers, members) = (store.servers().await?, store.members().await?);
+    let replaced = replace::take_replaced(context, request, &mut servers).await?;
     let is_voter = |it: &ServerRecord| find_member(&members, it).is_some_and(|it| !it.is_learner);
     let mut abandoned = Vec::new();
     for old in servers.iter().filter(|old| old.id != new.id) {
@@ -132,7 +142,7 @@ async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPla
     let voters = servers.iter().filter(|it| is_voter(it)).cloned().collect();
     let running_voters = probe_from_voters(context, voters, new).await?;
     let is_recorded = servers.iter().any(|old| old.id == new.id);
-    Ok(JoinPlan { members, running_voters, abandoned, is_recorded })
+    Ok(JoinPlan { members, running_voters, replaced, abandoned, is_recorded })
 }
 
 fn check_machine(context: &ServerContext, request: &JoinRequest, received_s: i64) -> Result<()> {

@@ -26,6 +26,9 @@ type FlagValues = BTreeMap<String, Vec<String>>;
 pub(crate) struct GivenSettings {
     pub(crate) flags: FlagValues,
     pub(crate) config: Option<PathBuf>,
+    /// The settings from a backup or an adopted control plane, which have the lowest precedence.
+    #[serde(default)]
+    pub(crate) inherited: FlagValues,
 }
 
 impl GivenSettings {
@@ -39,7 +42,7 @@ impl GivenSettings {
             Some((arg.get_long()?.to_owned(), values.collect()))
         });
         let config = setup.config.as_ref().map(std::path::absolute).transpose()?;
-        Ok(Self { flags: flags.collect(), config })
+        Ok(Self { flags: flags.collect(), config, inherited: FlagValues::new() })
     }
 
     /// Reads the configuration file, and returns its settings with the flags taking precedence.
@@ -57,7 +60,29 @@ impl GivenSettings {
         parse(&values)
     }
 
-    fn merge(&self) -> Result<FlagValues> {
+    /// Returns these settings, with those of a later command line taking precedence.
+    pub(crate) fn overlay(&self, later: Self) -> Self {
+        let flags = self.flags.clone().into_iter().chain(later.flags).collect();
+        Self {
+            flags,
+            config: later.config.or(self.config.clone()),
+            inherited: self.inherited.clone(),
+        }
+    }
+
+    /// Returns the values from all sources. A list adds to the inherited list, unless it is empty.
+    pub(crate) fn merge(&self) -> Result<FlagValues> {
+        let mut all = self.inherited.clone();
+        for (name, values) in self.merge_file()? {
+            let adds = !values.is_empty() && (name.ends_with("-arg") || name == "tls-san");
+            let merged = all.entry(name).or_default();
+            merged.retain(|value| adds && !values.contains(value));
+            merged.extend(values);
+        }
+        Ok(all)
+    }
+
+    fn merge_file(&self) -> Result<FlagValues> {
         let default = Some(Path::new(DEFAULT_FILE)).filter(|path| path.exists());
         let Some(path) = self.config.as_deref().or(default) else { return Ok(self.flags.clone()) };
         let bytes = ThisMachine.file(&path.to_string_lossy())?;

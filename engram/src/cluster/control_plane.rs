@@ -37,7 +37,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long requests may delay the shutdown. Without a quorum, they would never finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The record that marks that the default objects were created, so that users can delete them.
-const DEFAULTS_RECORD: &str = "defaults";
+pub(crate) const DEFAULTS_RECORD: &str = "defaults";
 
 /// Runs Kubernetes until the server stops, and signals `ready` when pods can be created.
 pub(crate) async fn run(

@@ -89,13 +89,24 @@ impl SettingFlags {
         let address = self.address.or_else(machine::address);
         Ok(ServerRecord {
             name: self.name.clone().map_or_else(read_host_name, Ok)?,
-            id: format!("{:016x}", rand::random::<u64>()),
+            id: ServerRecord::new_id(),
             address: address.context("this machine has no default route: specify --address")?,
             api_port: self.api_port.unwrap_or(6443),
             client_port: self.client_port.unwrap_or(2379),
             peer_port: self.peer_port.unwrap_or(2380),
             tls_sans: self.tls_san.clone(),
+            node: None,
         })
+    }
+
+    /// Returns the identity of a new server, which by default has the name and addresses of `old`.
+    pub(crate) fn new_server_after(mut self, old: &ServerRecord) -> Result<ServerRecord> {
+        self.name.get_or_insert_with(|| old.name.clone());
+        self.address.get_or_insert(old.address);
+        self.api_port.get_or_insert(old.api_port);
+        self.client_port.get_or_insert(old.client_port);
+        self.peer_port.get_or_insert(old.peer_port);
+        self.new_server()
     }
 
     /// Returns the settings of a new cluster.

@@ -19,8 +19,10 @@ use store::MemberId;
 
 use super::admission::{ADD_CALL, CHECK_CALL, JoinGrant, JoinOffer, JoinRequest};
 use super::config_file::GivenSettings;
-use super::flags::SetupFlags;
+use super::confirm::ConfirmFlags;
+use super::flags::{SetupFlags, parse_server_name};
 use super::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
+use super::maintenance::{replace, workspace};
 use super::management::{CallError, client};
 use super::probe::ServerPorts;
 use super::settings::ServerRecord;
@@ -42,6 +44,11 @@ pub(crate) struct JoinCommand {
     /// The token that `engram cluster token server` printed; needed only the first time
     #[arg(long, env = "ENGRAM_JOIN_TOKEN", hide_env_values = true)]
     token: Option<String>,
+    /// Take the place of this dead server, whose name and address this machine may have
+    #[arg(long, value_name = "NAME", value_parser = parse_server_name)]
+    replace: Option<String>,
+    #[command(flatten)]
+    confirm: ConfirmFlags,
     #[command(flatten)]
     setup: SetupFlags,
 }
@@ -50,24 +57,31 @@ impl JoinCommand {
     pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
         let given = GivenSettings::new(&self.setup, matches)?;
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
-        if let Some(local) = launch.find_existing(&given)? {
+        let existing = launch.find_existing(&given)?;
+        if let Some(local) = existing.clone()
+            && !(self.token.is_some() && replace::is_left_behind(&local, &self.server).await)
+        {
             ensure!(
                 !local.state.join_peer_urls.is_empty(),
                 "{folder} holds the first server of a cluster: start it with `engram cluster run`, \
                  or join with another --data-dir"
             );
-            return launch.start(local).await;
+            return launch.start_existing(local, self.confirm).await;
         }
         let token = self.token.context("--token is required: see `engram cluster token server`")?;
-        let server = given.read()?.new_server()?;
-        let joiner = Joiner { address: self.server, token: token.parse()?, server };
+        let (server, given) = match existing {
+            Some(old) => (given.read()?.new_server_after(&old.state.server)?, old.state.given),
+            None => (given.read()?.new_server()?, given),
+        };
+        let joiner =
+            Joiner { address: self.server, token: token.parse()?, server, replace: self.replace };
         let ports = ServerPorts::open(&joiner.server)?;
         let joined = tokio::select! {
-            joined = joiner.join(&launch, given) => joined,
+            joined = joiner.join(&launch, &folder, given, self.confirm) => joined,
             () = ports.reply(&joiner.server.id) => unreachable!("it replies until it is dropped"),
         };
-        let local = launch.discard_on_error(joined);
-        let local = local.with_context(|| format!("cannot join https://{}", joiner.address))?;
+        let local = joined.with_context(|| format!("cannot join https://{}", joiner.address))?;
+        let Some(local) = local else { return Ok(()) };
         launch.ports = Some(ports);
         launch.start(local).await
     }
@@ -78,12 +92,34 @@ struct Joiner {
     address: String,
     token: ServerToken,
     server: ServerRecord,
+    replace: Option<String>,
 }
 
 impl Joiner {
-    async fn join(&self, launch: &ServerLaunch, given: GivenSettings) -> Result<LocalServer> {
+    /// Returns the new server, or `None` after a dry run.
+    async fn join(
+        &self,
+        launch: &ServerLaunch,
+        folder: &ServerFolder,
+        given: GivenSettings,
+        confirm: ConfirmFlags,
+    ) -> Result<Option<LocalServer>> {
         let offer: JoinOffer = self.call(CHECK_CALL).await?;
         try_join_all(offer.voters.iter().map(check_reachable)).await?;
+        let plan = replace::describe_join(offer.replaced.as_ref(), &self.server);
+        if (offer.replaced.is_some() || confirm.dry_run) && !confirm.confirm(&plan)? {
+            return Ok(None);
+        }
+        workspace::set_aside(folder)?;
+        launch.discard_on_error(self.enter(launch, offer, given).await).map(Some)
+    }
+
+    async fn enter(
+        &self,
+        launch: &ServerLaunch,
+        offer: JoinOffer,
+        given: GivenSettings,
+    ) -> Result<LocalServer> {
         let mut state =
             ServerState::new(ServerPhase::Joining, self.server.clone(), offer.cluster, given);
         state.join_peer_urls = offer.voters.iter().map(ServerRecord::peer_url).collect();
@@ -101,6 +137,7 @@ impl Joiner {
             let request = serde_json::to_value(JoinRequest {
                 secret: self.token.secret.clone(),
                 server: self.server.clone(),
+                replace: self.replace.clone(),
                 version: ENGRAM_VERSION.to_owned(),
                 now_s: jiff::Timestamp::now().as_second(),
             })?;

@@ -16,6 +16,7 @@ mod flags;
 mod folder;
 mod join;
 mod keys;
+mod maintenance;
 mod management;
 mod manifests;
 mod parts;
@@ -63,6 +64,8 @@ enum ClusterAction {
     Run,
     /// Print a new token with which servers or workers can join
     Token(token::TokenCommand),
+    #[command(flatten)]
+    Maintenance(maintenance::MaintenanceCommand),
     /// Print the administrator's shell variables for kubectl, etcdctl and `engram ctl`
     Env,
     /// Print a kubeconfig for a user, who has only the roles that you bind
@@ -80,7 +83,13 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let Err(error) = component::block_on("cluster", Box::pin(execute(&matches))) else {
         return ExitCode::SUCCESS;
     };
+    if let Some(health) = error.downcast_ref::<maintenance::ClusterHealth>() {
+        return ExitCode::from(*health as u8);
+    }
     help::print_error(&format!("{error:#}"));
+    if let Some(pause) = error.downcast_ref::<maintenance::monitor::PauseRequested>() {
+        help::print_error(&format!("cannot restart: {}", pause.restart()));
+    }
     if error.is::<NeedsOperator>() { EXIT_NEEDS_OPERATOR.into() } else { ExitCode::FAILURE }
 }
 
@@ -96,6 +105,7 @@ async fn execute(matches: &ArgMatches) -> Result<()> {
         ClusterAction::Kubeconfig(command) => command.run(&folder.open()?).await,
         ClusterAction::Credentials(command) => command.run(&folder.open()?).await,
         ClusterAction::Rotate(command) => command.run(&folder.open()?).await,
+        ClusterAction::Maintenance(command) => command.run(&folder, matches).await,
         ClusterAction::Token(command) => command.run(&folder.open()?).await,
     }
 }

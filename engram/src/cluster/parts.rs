@@ -51,10 +51,21 @@ impl ServerParts {
     /// Reads the settings into `local`, brings the certificates up to date, and configures the
     /// parts. Nothing is started.
     pub(crate) fn read(local: &mut LocalServer) -> Result<Self> {
+        Self::configure(local, true)
+    }
+
+    /// Does the same as [`Self::read`], but leaves this machine's node to a running server.
+    pub(crate) fn check(local: &mut LocalServer) -> Result<()> {
+        Self::configure(local, false).map(drop)
+    }
+
+    fn configure(local: &mut LocalServer, claims_node: bool) -> Result<Self> {
         let state = &mut local.state;
         let flags = state.given.read_for(&state.server)?;
         flags.check(&state.server, &state.cluster)?;
         state.server.tls_sans.clone_from(&flags.tls_san);
+        let node_name = state.given.merge()?.remove("node-name").and_then(|mut all| all.pop());
+        state.server.node = flags.node.then(|| node_name.unwrap_or(state.server.name.clone()));
         state.certificate_lifetime_s = flags.certificate_lifetime.map(|it| it.as_secs());
         write_pki(&local.folder.0, &local.names())?;
         let store = read_store(local, &flags.store_arg).context("--store-arg")?;
@@ -64,7 +75,8 @@ impl ServerParts {
         let apiserver = read_apiserver(local, &flags.apiserver_arg).context("--apiserver-arg")?;
         let controllers =
             read_controllers(local, &flags.controllers_arg).context("--controllers-arg")?;
-        let node = flags.node.then(|| NodeHost::claim(&local.folder.0, flags.host).map(Arc::new));
+        let node = (flags.node && claims_node)
+            .then(|| NodeHost::claim(&local.folder.0, flags.host).map(Arc::new));
         let node = node.transpose()?;
         Ok(Self { store, kubernetes: Some(KubernetesParts { apiserver, controllers, node }) })
     }

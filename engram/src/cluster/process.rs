@@ -53,14 +53,14 @@ pub(crate) fn check_phase(local: &LocalServer) -> Result<()> {
     let (name, folder) = (&local.state.server.name, &local.folder);
     bail!(NeedsOperator(match (local.state.phase, folder.has_member()) {
         (ServerPhase::Removed, _) => format!(
-            "the server {name:?} was removed from its cluster; to join again, first delete {folder}"
+            "the server {name:?} was removed from its cluster; `engram cluster join` adds it again"
         ),
         (ServerPhase::Creating, _) | (_, true) => return Ok(()),
         (ServerPhase::Joining, false) =>
             "the join has not finished: repeat that command".to_owned(),
         (ServerPhase::Member, false) => format!(
-            "the store's data is missing from {folder}: move that folder away, then join with \
-             --replace {name} or restore a backup"
+            "the store's data is missing from {folder}: join with --replace {name}, or \
+             restore a backup"
         ),
     }))
 }
@@ -124,6 +124,7 @@ fn start_tasks(context: &Arc<ServerContext>) {
     context.spawn(keep_renewed(context.local.clone()));
     context.spawn(encrypt_adopted_secrets(Arc::clone(context)));
     context.spawn(report_waiting(Arc::clone(context)));
+    super::maintenance::monitor::start(context);
 }
 
 async fn report_waiting(context: Arc<ServerContext>) -> Result<()> {
@@ -134,7 +135,7 @@ async fn report_waiting(context: Arc<ServerContext>) -> Result<()> {
     Ok(())
 }
 
-fn save_phase(folder: &ServerFolder, phase: ServerPhase) -> Result<LocalServer> {
+pub(crate) fn save_phase(folder: &ServerFolder, phase: ServerPhase) -> Result<LocalServer> {
     let mut local = folder.read_server()?;
     local.state.phase = phase;
     local.save().map(|()| local)
@@ -157,7 +158,9 @@ impl Sidecar for ServerSidecar {
 
     async fn prepare(&mut self, member: &Arc<Member>) -> Result<()> {
         let (local, store) = (&self.context.local, StoreClient::in_process(member));
-        save_phase(&local.folder, ServerPhase::Member)?;
+        if local.state.phase != ServerPhase::Member {
+            save_phase(&local.folder, ServerPhase::Member)?;
+        }
         let mut reported = Instant::now();
         while let Err(error) = async {
             promote(member).await?;

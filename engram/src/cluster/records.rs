@@ -210,7 +210,7 @@ fn key_of(name: &str) -> String {
     format!("{PREFIX}{name}")
 }
 
-fn build_put(name: &str, value: &impl Serialize) -> Result<pb::PutRequest> {
+pub(crate) fn build_put(name: &str, value: &impl Serialize) -> Result<pb::PutRequest> {
     let (key, value) = (key_of(name).into(), serde_json::to_vec(value)?.into());
     Ok(pb::PutRequest { key, value, ..Default::default() })
 }

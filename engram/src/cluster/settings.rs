@@ -32,9 +32,15 @@ pub(crate) struct ServerRecord {
     pub(crate) peer_port: u16,
     /// The values of `--tls-san` at the server's last start.
     pub(crate) tls_sans: Vec<String>,
+    /// The name of the server's node, if its last start had `--node`.
+    pub(crate) node: Option<String>,
 }
 
 impl ServerRecord {
+    pub(crate) fn new_id() -> String {
+        format!("{:016x}", rand::random::<u64>())
+    }
+
     /// Returns the address of the Kubernetes API and of the management service.
     pub(crate) fn api_address(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.api_port)

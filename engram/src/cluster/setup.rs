@@ -3,6 +3,7 @@
 //! Invariant: a server whose store member does not exist yet is discarded when its setup fails or
 //! is repeated. A server that has a member is never discarded.
 
+use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -10,9 +11,11 @@ use clap::{ArgMatches, Args};
 
 use super::banner::Banner;
 use super::config_file::GivenSettings;
+use super::confirm::ConfirmFlags;
 use super::flags::SetupFlags;
 use super::folder::{FolderLock, LocalServer, ServerFolder, ServerPhase, ServerState};
 use super::keys::Keyring;
+use super::maintenance::{adopt, workspace};
 use super::parts::ServerParts;
 use super::probe::ServerPorts;
 use super::process;
@@ -20,6 +23,12 @@ use crate::system::service::Unit;
 
 #[derive(Debug, Args)]
 pub(crate) struct InitCommand {
+    /// Continue the package's single control plane, whose files are below ROOT [default: /]
+    #[arg(long, value_name = "ROOT", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "/", required_if_eq("dry_run", "true"))]
+    adopt: Option<PathBuf>,
+    #[command(flatten)]
+    confirm: ConfirmFlags,
     #[command(flatten)]
     setup: SetupFlags,
 }
@@ -30,8 +39,13 @@ impl InitCommand {
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
         launch.banner.invites = true;
         if let Some(local) = launch.find_existing(&given)? {
-            return launch.start(local).await;
+            return launch.start_existing(local, self.confirm).await;
         }
+        if let Some(root) = &self.adopt {
+            drop(launch);
+            return adopt::run(root, &folder, given, self.confirm, self.setup.foreground).await;
+        }
+        adopt::ensure_nothing_to_adopt(&folder)?;
         let flags = given.read()?;
         let (server, cluster) = (flags.new_server()?, flags.new_cluster()?);
         launch.ports = Some(ServerPorts::open(&server)?);
@@ -54,7 +68,13 @@ pub(crate) struct ServerLaunch {
 impl ServerLaunch {
     pub(crate) fn new(folder: &ServerFolder, foreground: bool) -> Result<Self> {
         let banner = Banner { began: Instant::now(), invites: false };
-        Ok(Self { folder: folder.clone(), lock: folder.lock()?, foreground, banner, ports: None })
+        Ok(Self {
+            folder: folder.clone(),
+            lock: workspace::lock_folder(folder)?,
+            foreground,
+            banner,
+            ports: None,
+        })
     }
 
     /// Returns the folder's server with the new settings. If there is none, the folder is ready for
@@ -67,7 +87,8 @@ impl ServerLaunch {
         if is_new && !self.folder.has_member() {
             return self.folder.discard_setup().map(|()| None);
         }
-        local.state.given = given.clone();
+        local.state.given =
+            GivenSettings { inherited: local.state.given.inherited, ..given.clone() };
         Ok(Some(local))
     }
 
@@ -78,6 +99,20 @@ impl ServerLaunch {
         keyring.save(&self.folder.0)?;
         ServerParts::read(&mut local)?;
         Ok(local)
+    }
+
+    /// Starts the server of a repeated `init` or `join`, unless that is a dry run.
+    pub(crate) async fn start_existing(
+        self,
+        local: LocalServer,
+        confirm: ConfirmFlags,
+    ) -> Result<()> {
+        if confirm.dry_run {
+            return confirm
+                .confirm(&[format!("Start the server that is in {}.", self.folder)])
+                .map(drop);
+        }
+        self.start(local).await
     }
 
     pub(crate) fn discard_on_error(&self, created: Result<LocalServer>) -> Result<LocalServer> {

@@ -142,6 +142,11 @@ impl GivenFlags {
         self.values.iter().map(|(name, values)| (*name, values.join(","))).collect()
     }
 
+    /// Returns the values of the flags that were given and are not ignored.
+    pub(crate) fn into_values(self) -> BTreeMap<&'static str, Vec<String>> {
+        self.values
+    }
+
     /// Returns the last value given for a flag.
     pub(crate) fn last(&self, name: &str) -> Option<&str> {
         self.values.get(name).and_then(|values| values.last()).map(String::as_str)

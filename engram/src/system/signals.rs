@@ -72,7 +72,7 @@ impl ShutdownSignals {
             _ = self.terminate.recv() => "terminated",
             _ = receive(self.hang_up.as_mut()) => "hangup",
             _ = receive(self.quit.as_mut()) => {
-                IS_RESTARTING.store(true, Ordering::SeqCst);
+                mark_restarting();
                 "quit"
             }
         };
@@ -110,6 +110,10 @@ impl ShutdownSignals {
 }
 
 const INTERRUPT: &str = "interrupt";
+
+pub(crate) fn mark_restarting() {
+    IS_RESTARTING.store(true, Ordering::SeqCst);
+}
 
 /// Returns whether this process is stopping in order to be started again.
 pub(crate) fn is_restarting() -> bool {

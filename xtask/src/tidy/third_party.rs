@@ -312,6 +312,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "sha2",
         Only(&[
+            "engram",
             "controllers",
             "raft",
             "store",

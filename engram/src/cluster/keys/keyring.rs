@@ -151,6 +151,12 @@ impl Keyring {
         self.ca(name).iter().map(|ca| ca.certificate.as_str()).collect()
     }
 
+    /// Returns whether rotations have turned `older` into this keyring.
+    pub(crate) fn descends_from(&self, older: &Self) -> bool {
+        let is_kept = |key| self.encryption_keys().any(|it| it == key);
+        self.generation > older.generation && older.encryption_keys().all(is_kept)
+    }
+
     /// Returns a digest that identifies the keys, and reveals nothing about them.
     pub(crate) fn digest(&self) -> String {
         let mut parts = vec![self.generation.to_string()];

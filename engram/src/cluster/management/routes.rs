@@ -8,6 +8,7 @@ use server::version::ENGRAM_VERSION;
 
 use super::reject;
 use crate::cluster::context::ServerContext;
+use crate::cluster::maintenance::{replace, survey};
 use crate::cluster::{admission, keys, probe};
 
 /// Serves a caller that has a certificate of the peer CA.
@@ -17,6 +18,8 @@ pub(super) async fn serve_server(
     body: Value,
 ) -> Result<Value> {
     Ok(match call {
+        survey::CALL => to_value(survey::report(context)?)?,
+        replace::ALIVE_CALL => to_value(replace::is_alive(&from_value(body)?).await)?,
         probe::CALL => to_value(probe::find_closed_port(&from_value(body)?).await)?,
         _ if keys::CALLS.contains(&call) => keys::serve_call(context, call, body).await?,
         _ => serve_joiner(context, call, body).await?,

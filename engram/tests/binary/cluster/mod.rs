@@ -2,6 +2,7 @@
 
 mod joins;
 mod keys;
+mod maintenance;
 mod manifests;
 mod rejections;
 mod rig;

@@ -1,0 +1,88 @@
+//! The parts of a join that replace a dead server, or bring back a server that was left behind.
+//!
+//! The dead server is removed before the new one is added. That never raises the number of servers
+//! that a quorum needs, and frees the name and the address.
+
+use anyhow::Result;
+use futures::future::join_all;
+use tokio::net::lookup_host;
+
+use super::remove::{describe_removal, ensure_removed, remove_server};
+use super::roster::Roster;
+use super::survey::Contact;
+use crate::cluster::admission::JoinRequest;
+use crate::cluster::context::ServerContext;
+use crate::cluster::folder::{LocalServer, ServerPhase};
+use crate::cluster::management::reject;
+use crate::cluster::probe;
+use crate::cluster::settings::ServerRecord;
+
+/// The management call that runs [`is_alive`] on another server.
+pub(crate) const ALIVE_CALL: &str = "v1/is-alive";
+
+pub(crate) async fn is_alive(server: &ServerRecord) -> bool {
+    probe::probe(server.api_address(), &server.id).await.is_ok()
+}
+
+/// Takes the server that a join replaces out of `servers`. *Errors*: any server can reach it.
+pub(crate) async fn take_replaced(
+    context: &ServerContext,
+    request: &JoinRequest,
+    servers: &mut Vec<ServerRecord>,
+) -> Result<Option<ServerRecord>> {
+    let Some(name) = &request.replace else { return Ok(None) };
+    let Some(position) =
+        servers.iter().position(|it| it.name == *name && it.id != request.server.id)
+    else {
+        if *name != request.server.name {
+            ensure_removed(&context.store()?, name).await?;
+        }
+        return Ok(None);
+    };
+    let old = servers.remove(position);
+    let calls =
+        servers.iter().map(|it| context.local.call::<bool>(it.api_address(), ALIVE_CALL, &old));
+    if old.id == context.local.state.server.id
+        || join_all(calls).await.into_iter().flatten().any(|it| it)
+    {
+        return reject(format!(
+            "the server {name:?} is still running: stop it, or join without --replace and then run \
+             `engram cluster remove {name}`"
+        ));
+    }
+    Ok(Some(old))
+}
+
+pub(crate) async fn remove_replaced(context: &ServerContext, old: &ServerRecord) -> Result<()> {
+    remove_server(&context.local, &context.store()?, &context.local.state.server, old).await
+}
+
+/// Returns the steps of a join.
+pub(crate) fn describe_join(replaced: Option<&ServerRecord>, new: &ServerRecord) -> Vec<String> {
+    let mut steps = replaced.map(describe_removal).unwrap_or_default();
+    steps.push(format!("Add this machine as the server {} at {}.", new.name, new.address));
+    steps
+}
+
+/// Returns whether a server cannot run with its data again, because it has lost that data, or
+/// because the cluster at `address` has gone on without it.
+pub(crate) async fn is_left_behind(local: &LocalServer, address: &str) -> bool {
+    if local.state.phase == ServerPhase::Removed || !local.folder.has_member() {
+        return true;
+    }
+    let (Some(own), Ok(local)) = (Roster::load(&local.folder), local.folder.open()) else {
+        return false;
+    };
+    let at = |it: std::net::SocketAddr| ServerRecord {
+        address: it.ip(),
+        api_port: it.port(),
+        ..local.state.server.clone()
+    };
+    let addresses = lookup_host(address).await.into_iter().flatten().map(at).collect();
+    let contacts = Contact::make_all(&local, addresses).await;
+    contacts.iter().filter_map(|it| it.reply.as_ref().ok()).any(|report| {
+        let is_current = report.has_leader && report.is_ready && !own.supersedes(&report.roster);
+        report.roster.supersedes(&own)
+            || (is_current && !report.roster.contains(&local.state.server))
+    })
+}

@@ -1,0 +1,156 @@
+//! `engram cluster restore`: makes this machine the first server of a cluster from a backup.
+//!
+//! Invariant: a running server of the former cluster either stops by itself afterwards, or the
+//! restore is rejected.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{ArgMatches, Args};
+
+use super::backup::Manifest;
+use super::refound::{NewStore, start_server};
+use super::roster::{Roster, distinct_addresses};
+use super::survey::Contact;
+use super::workspace::Workspace;
+use super::{format_time, join_names};
+use crate::cluster::config_file::GivenSettings;
+use crate::cluster::confirm::ConfirmFlags;
+use crate::cluster::flags::SetupFlags;
+use crate::cluster::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
+use crate::cluster::keys::Keyring;
+use crate::cluster::probe::ServerPorts;
+use crate::cluster::settings::ServerRecord;
+
+/// The settings that a new machine takes from the backup. The others describe the old machine.
+const INHERITED: [&str; 8] = [
+    "api-port",
+    "apiserver-arg",
+    "certificate-lifetime",
+    "client-port",
+    "controllers-arg",
+    "peer-port",
+    "store-arg",
+    "tls-san",
+];
+
+#[derive(Args)]
+pub(crate) struct RestoreCommand {
+    /// A file that `engram cluster backup` wrote
+    file: PathBuf,
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+    #[command(flatten)]
+    setup: SetupFlags,
+}
+
+impl RestoreCommand {
+    pub(super) async fn run(self, folder: &ServerFolder, matches: &ArgMatches) -> Result<()> {
+        let failed = || format!("cannot restore {}", self.file.display());
+        let backup = Manifest::read(&self.file).with_context(failed)?;
+        let workspace = Workspace::open(folder)?;
+        let (present, resumes) = (folder.find_server()?, workspace.has_running_server());
+        if present.is_none() {
+            folder.ensure_unused()?;
+        }
+        let state =
+            build_state(&backup, present.as_ref(), GivenSettings::new(&self.setup, matches)?)?;
+        // Nodes and kubeconfigs have followed the rotations since the backup, so those are kept.
+        let newer_keys =
+            Keyring::load(&folder.0).ok().filter(|it| it.descends_from(&backup.keyring));
+        let staged = workspace.stage(state, newer_keys.as_ref().unwrap_or(&backup.keyring))?;
+        let server = &staged.state.server;
+        if !resumes {
+            ServerPorts::open(server)?;
+        }
+        let roster = Roster::load(folder);
+        let former = roster.iter().flat_map(Roster::with_former).chain(backup.servers);
+        let former = distinct_addresses(former);
+        let contacts = Contact::make_all(&staged, former.clone()).await;
+        let running = list_running(&contacts, present.as_ref().map(|it| &it.state.server), server)?;
+
+        let mut plan = vec![
+            format!(
+                "Go back to the data of {}. Every later write is lost.",
+                format_time(backup.created_s)
+            ),
+            format!(
+                "Make this machine the only server, as {} at {}.",
+                server.name,
+                server.api_url()
+            ),
+            "Raise the revision, so that all clients list their data again.".to_owned(),
+        ];
+        plan.extend(present.map(|_| format!("Set the present data aside, in {folder}.")));
+        if !running.is_empty() {
+            plan.push(format!("Stop {}. They can then join again.", join_names(running)));
+        }
+        if !self.confirm.confirm(&plan)? {
+            return Ok(());
+        }
+        let revisions =
+            contacts.iter().filter_map(|it| it.reply.as_ref().ok()).map(|it| it.revision);
+        let known_revision =
+            revisions.chain(roster.map(|it| it.epoch.revision)).fold(backup.revision, i64::max);
+        NewStore { staged: &staged, former, known_revision }
+            .fill_from_snapshot(&self.file)
+            .with_context(failed)?;
+        workspace.commit().await?;
+        start_server(folder, resumes, self.setup.foreground).await
+    }
+}
+
+/// Returns the new server. The command line takes precedence over the settings of the folder's
+/// present server or, without one, over those in the backup.
+fn build_state(
+    backup: &Manifest,
+    present: Option<&LocalServer>,
+    mut given: GivenSettings,
+) -> Result<ServerState> {
+    let server = match present {
+        Some(present) => {
+            given = present.state.given.overlay(given);
+            given.read()?.new_server_after(&present.state.server)?
+        }
+        None => {
+            given.inherited.clone_from(&backup.flags);
+            given.inherited.retain(|name, _| INHERITED.contains(&name.as_str()));
+            given.read()?.new_server()?
+        }
+    };
+    let mut state = ServerState::new(ServerPhase::Member, server, backup.cluster.clone(), given);
+    state.join_peer_urls = present.map(|it| it.state.join_peer_urls.clone()).unwrap_or_default();
+    Ok(state)
+}
+
+/// Returns the other servers that run, and that will stop when they find the restored server.
+fn list_running<'a>(
+    contacts: &'a [Contact],
+    present: Option<&ServerRecord>,
+    new: &ServerRecord,
+) -> Result<Vec<&'a ServerRecord>> {
+    let mut running = Vec::new();
+    for Contact { server, reply, .. } in
+        contacts.iter().filter(|it| it.is_running || it.reply.is_ok())
+    {
+        if present.is_some_and(|it| it.api_address() == server.api_address()) {
+            continue;
+        }
+        let may_be_stopped = reply.as_ref().is_ok_and(|report| {
+            let calls_here =
+                report.roster.records().any(|it| it.api_address() == new.api_address());
+            // Only one of its own servers may roll a working cluster back.
+            calls_here
+                && (!report.has_leader || present.is_some_and(|it| report.roster.contains(it)))
+        });
+        ensure!(
+            may_be_stopped,
+            "the server {:?} at {} still runs, so a restore here would create a second cluster: \
+             stop that server first, restore there, or use `engram cluster join` instead",
+            server.name,
+            server.address
+        );
+        running.push(server);
+    }
+    Ok(running)
+}

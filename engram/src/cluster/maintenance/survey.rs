@@ -1,0 +1,194 @@
+//! Asks every server for its state. This needs neither a quorum nor a running local server.
+
+use anyhow::{Context as _, Result, anyhow};
+use controllers::joining::ClusterApi;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use server::Member;
+use server::version::ENGRAM_VERSION;
+use tokio::time::timeout;
+
+use super::roster::{Roster, RosterEntry};
+use crate::cluster::context::{ServerContext, StartStage};
+use crate::cluster::folder::LocalServer;
+use crate::cluster::management::CONNECT_TIMEOUT;
+use crate::cluster::settings::ServerRecord;
+use crate::cluster::{keys, probe};
+
+/// The management call that returns a [`ServerReport`].
+pub(crate) const CALL: &str = "v1/report";
+
+/// The state of a running server.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ServerReport {
+    pub(super) id: String,
+    pub(super) version: String,
+    pub(super) now_s: i64,
+    pub(super) is_ready: bool,
+    pub(super) certificate_expiry_s: Option<i64>,
+    /// Unfinished rotations, and CAs that expire soon.
+    pub(super) key_warnings: Vec<String>,
+    pub(super) manifest_problems: Vec<String>,
+    pub(super) roster: Roster,
+    pub(super) has_leader: bool,
+    pub(super) is_leader: bool,
+    /// The term and the index of the last log entry, by which Raft orders logs.
+    pub(super) last_entry: (u64, u64),
+    pub(super) applied_index: u64,
+    pub(super) revision: i64,
+    /// The member's alarms, and any damage to its files.
+    pub(super) faults: Vec<String>,
+}
+
+/// Serves [`CALL`].
+pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
+    let member = context.member.get().context("it is still opening its data")?;
+    let (folder, leadership) = (&context.local.folder.0, member.leadership());
+    let last = member.consensus().last_log_id().max(member.reader().applied());
+    let keyring = keys::Keyring::load(folder);
+    Ok(ServerReport {
+        id: context.local.state.server.id.clone(),
+        version: ENGRAM_VERSION.to_owned(),
+        now_s: jiff::Timestamp::now().as_second(),
+        is_ready: context.has_reached(StartStage::Ready) && !context.shutdown.is_cancelled(),
+        certificate_expiry_s: keys::certificate_expiry_s(folder),
+        key_warnings: keyring
+            .map_or_else(|it| vec![format!("{it:#}")], |it| it.describe_warnings()),
+        manifest_problems: context.manifest_problems.borrow().clone(),
+        roster: Roster::read(member)?,
+        has_leader: leadership.leader.is_some(),
+        is_leader: leadership.is_leader,
+        last_entry: (last.term, last.index),
+        applied_index: member.reader().applied_index(),
+        revision: member.reader().revision().0,
+        faults: list_faults(member),
+    })
+}
+
+fn list_faults(member: &Member) -> Vec<String> {
+    let alarms = member.reader().alarms().into_iter();
+    // The leader reports every alarm, because the member that raised one may be gone.
+    let alarms =
+        alarms.filter(|it| it.member_id == member.ids().member_id || member.leadership().is_leader);
+    let alarms = alarms.map(|it| format!("the store has the alarm {}", it.alarm().as_str_name()));
+    alarms.chain(member.reader().damage()).collect()
+}
+
+/// The result of calling the address of a server.
+#[derive(Debug, Clone)]
+pub(super) struct Contact {
+    pub(super) server: ServerRecord,
+    /// The report of whichever server has the address now, or the reason why there is none.
+    pub(super) reply: Result<ServerReport, String>,
+    /// Whether this very server runs, even if it cannot be authenticated.
+    pub(super) is_running: bool,
+    /// How far the server's clock is ahead of this machine's.
+    pub(super) clock_skew_s: i64,
+}
+
+impl Contact {
+    pub(super) async fn make(local: &LocalServer, server: ServerRecord) -> Self {
+        let (address, began) = (server.api_address(), tokio::time::Instant::now());
+        let reply = timeout(CONNECT_TIMEOUT, local.call::<ServerReport>(address, CALL, &())).await;
+        let reply =
+            reply.unwrap_or_else(|_| Err(anyhow!("no response within {CONNECT_TIMEOUT:?}")));
+        let (is_running, clock_skew_s) = match &reply {
+            Ok(it) => {
+                (it.id == server.id, it.now_s.saturating_sub(jiff::Timestamp::now().as_second()))
+            }
+            Err(_) if began.elapsed() >= CONNECT_TIMEOUT => (false, 0),
+            Err(_) => (probe::probe(address, &server.id).await.is_ok(), 0),
+        };
+        Self {
+            server,
+            reply: reply.map_err(|it| it.root_cause().to_string()),
+            is_running,
+            clock_skew_s,
+        }
+    }
+
+    pub(super) async fn make_all(local: &LocalServer, servers: Vec<ServerRecord>) -> Vec<Self> {
+        join_all(servers.into_iter().map(|server| Self::make(local, server))).await
+    }
+
+    /// Returns the report, if it comes from the expected server.
+    pub(super) fn report(&self) -> Option<&ServerReport> {
+        self.reply.as_ref().ok().filter(|_| self.is_running)
+    }
+
+    /// Returns whether the server is part of a quorum, and serves clients.
+    pub(super) fn is_serving(&self) -> bool {
+        self.report().is_some_and(|it| it.has_leader && it.is_ready)
+    }
+
+    /// Describes a server that runs outside the cluster of `roster`, with the same keys.
+    pub(super) fn describe_stray(&self, roster: &Roster) -> Option<String> {
+        self.reply.as_ref().ok().filter(|it| it.roster.cluster_id != roster.cluster_id)?;
+        let ServerRecord { name, address, .. } = &self.server;
+        Some(format!(
+            "The former server {name} at {address} runs a second cluster with other data. Stop it, \
+             and then run `engram cluster join` on it."
+        ))
+    }
+}
+
+/// The state of all servers.
+pub(super) struct Survey {
+    /// The newest roster that any server has.
+    pub(super) roster: Roster,
+    /// *Shape*: includes a contact for each server of the roster.
+    pub(super) contacts: Vec<Contact>,
+}
+
+impl Survey {
+    /// Calls the servers that the local server knows, and then those that they know.
+    pub(super) async fn collect(local: &LocalServer) -> Result<Self> {
+        let (own, saved) = (&local.state.server, Roster::load(&local.folder));
+        let known = saved.as_ref().map_or_else(|| vec![own.clone()], Roster::with_former);
+        let mut contacts = Contact::make_all(local, known).await;
+        // A former server is not part of this cluster, whatever it reports.
+        let current =
+            contacts.iter().filter(|it| saved.as_ref().is_none_or(|all| all.contains(&it.server)));
+        let reports = current.filter_map(|it| it.reply.as_ref().ok());
+        let reports = reports.filter(|it| !it.roster.servers.is_empty());
+        let newest =
+            reports.max_by_key(|it| (it.roster.epoch.revision, it.is_leader, it.applied_index));
+        let roster = newest.map(|it| it.roster.clone()).or(saved).with_context(|| {
+            format!(
+                "the server {:?} knows no servers yet: start it with `engram cluster run`",
+                own.name
+            )
+        })?;
+        let mut missing = roster.with_former();
+        missing.retain(|server| contacts.iter().all(|it| it.server.id != server.id));
+        contacts.extend(Contact::make_all(local, missing).await);
+        Ok(Self { roster, contacts })
+    }
+
+    pub(super) fn servers(&self) -> impl Iterator<Item = (&RosterEntry, &Contact)> {
+        self.roster.servers.iter().filter_map(|entry| {
+            Some((entry, self.contacts.iter().find(|it| it.server.id == entry.server.id)?))
+        })
+    }
+
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Contact> {
+        self.servers().filter(|(entry, _)| entry.is_voter).map(|(_, contact)| contact)
+    }
+
+    /// Returns whether a server follows or is a leader. The leader may be unreachable from here.
+    pub(super) fn has_quorum(&self) -> bool {
+        self.voters().filter_map(Contact::report).any(|it| it.has_leader)
+    }
+
+    /// Returns the servers that serve clients, with the leader first.
+    pub(super) fn serving(&self) -> Vec<&ServerRecord> {
+        let mut all: Vec<_> = self.voters().filter(|it| it.is_serving()).collect();
+        all.sort_by_key(|it| !it.report().is_some_and(|it| it.is_leader));
+        all.into_iter().map(|it| &it.server).collect()
+    }
+}
+
+/// Returns an administrator's client for the Kubernetes API of any server.
+pub(super) async fn open_api(local: &LocalServer, server: &ServerRecord) -> Result<ClusterApi> {
+    Ok(ClusterApi::open(&local.folder.pki().admin_kubeconfig(), Some(&server.api_url())).await?)
+}
