@@ -82,6 +82,21 @@ impl GivenSettings {
         Ok(all)
     }
 
+    /// Lists the flags that stop applying if these settings are replaced by `new`.
+    pub(crate) fn list_dropped(&self, new: &Self) -> Vec<&str> {
+        let is_fixed = |name: &str| {
+            matches!(name, "name" | "address" | "store-only")
+                || name.ends_with("-port")
+                || name.ends_with("-range")
+        };
+        let config = (self.config.is_some() && new.config.is_none()).then_some("config");
+        let names = self.flags.keys().map(String::as_str);
+        names
+            .filter(|name| !is_fixed(name) && !new.flags.contains_key(*name))
+            .chain(config)
+            .collect()
+    }
+
     fn merge_file(&self) -> Result<FlagValues> {
         let default = Some(Path::new(DEFAULT_FILE)).filter(|path| path.exists());
         let Some(path) = self.config.as_deref().or(default) else { return Ok(self.flags.clone()) };

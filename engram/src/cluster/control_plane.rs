@@ -62,7 +62,7 @@ pub(crate) async fn run(
     let (client, anonymous, _) = manager.connection.connect_directly().await?;
     manager.options.accounts_by = Some(anonymous);
     let stop = CancellationToken::new();
-    let campaign = controllers::run_campaigning(client.clone(), manager.options, stop.clone());
+    let campaign = super::campaign::run(client.clone(), manager.options, stop.clone());
     let campaign = tokio::spawn(campaign);
     start_admitting_nodes(&context, node.as_deref());
     let routing = node.is_none().then(|| start_routing(&context, &client)).flatten();

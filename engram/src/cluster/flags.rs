@@ -13,7 +13,7 @@ use rustls::pki_types::ServerName;
 use super::keys::CERTIFICATE_LIFETIME_MIN;
 use super::settings::{ClusterSettings, ServerRecord};
 use crate::node::ranges::{RangeFlags, RangeList, ensure_disjoint};
-use crate::node::{HostFlags, NodeCommand};
+use crate::node::{HostFlags, parse_node_name};
 use crate::system::machine;
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -178,7 +178,7 @@ fn read_host_name() -> Result<String> {
 
 /// Validates the name of a server, which is also the name of its node.
 pub(crate) fn parse_server_name(text: &str) -> Result<String> {
-    let name = NodeCommand::try_parse_from(["", "--node-name", text]).ok().map(|_| text.to_owned());
+    let name = parse_node_name(text).ok();
     name.context("a server's name must be a DNS name in lower case, of at most 63 bytes")
 }
 

@@ -8,6 +8,7 @@
 
 mod admission;
 mod banner;
+mod campaign;
 mod config_file;
 mod confirm;
 mod context;

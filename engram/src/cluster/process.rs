@@ -191,7 +191,15 @@ impl Sidecar for ServerSidecar {
             if ready.await.is_err()
                 && let Some(ended) = self.control_plane.take()
             {
-                return ended.await?.context("cannot start Kubernetes");
+                let result = ended.await?.context("cannot start Kubernetes");
+                // An exit could cost the quorum, for example if several servers share a mistake.
+                if let Err(error) = &result
+                    && member.consensus().members().len() > 1
+                {
+                    help::print_error(&format!("{error:#}; only the store runs until a restart"));
+                    std::future::pending::<()>().await;
+                }
+                return result;
             }
         }
         self.context.stage.send_replace(StartStage::Ready);

@@ -19,6 +19,7 @@ use super::maintenance::{adopt, workspace};
 use super::parts::ServerParts;
 use super::probe::ServerPorts;
 use super::process;
+use crate::help;
 use crate::system::service::Unit;
 
 #[derive(Debug, Args)]
@@ -86,6 +87,11 @@ impl ServerLaunch {
         let is_new = matches!(local.state.phase, ServerPhase::Creating | ServerPhase::Joining);
         if is_new && !self.folder.has_member() {
             return self.folder.discard_setup().map(|()| None);
+        }
+        let (folder, name) = (&self.folder, &local.state.server.name);
+        help::print_error(&format!("{folder} already holds the server {name:?}"));
+        for flag in local.state.given.list_dropped(given) {
+            help::print_error(&format!("--{flag} was given before, and no longer applies"));
         }
         local.state.given =
             GivenSettings { inherited: local.state.given.inherited, ..given.clone() };

@@ -147,7 +147,7 @@ fn parse_token_ttl(text: &str) -> Result<Duration> {
 }
 
 /// Validates a node name. The name is also used as a label value, which is limited to 63 bytes.
-pub(super) fn parse_node_name(text: &str) -> Result<String> {
+pub(crate) fn parse_node_name(text: &str) -> Result<String> {
     let is_label = |label: &str| {
         !label.is_empty()
             && label.trim_matches('-') == label

@@ -43,7 +43,7 @@ use crate::system::signals::ShutdownSignals;
 use crate::{help, logging};
 pub(crate) use enrolment::Enrolment;
 use flags::NodeAction;
-pub(crate) use flags::{HostFlags, NodeCommand};
+pub(crate) use flags::{HostFlags, NodeCommand, parse_node_name};
 pub(crate) use host::{NodeHost, RUN_FOLDER};
 pub(crate) use lifecycle::NodeTask;
 pub(crate) use mounts::ensure_unmounted;

@@ -1,8 +1,35 @@
-//! Tests the configuration file, and how settings last across starts.
+//! Tests the configuration file, how settings last across starts, and their effects.
 
 use std::fs;
 
-use super::rig::TestServer;
+use super::rig::{TestServer, start_cluster, wait_until};
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn lease_of_the_controllers_grows_after_it_was_lost_twice() {
+    let [server] = start_cluster("").await;
+    let (kubectl, lease) = (server.kubectl(), "-n kube-system lease kube-controller-manager");
+    let other = r#"{"spec":{"holderIdentity":"other","leaseDurationSeconds":1}}"#;
+    for _ in 0..2 {
+        kubectl.ok(&format!("patch {lease} -p {other}")).await;
+        kubectl.until(&format!("get {lease}"), "s1_").await;
+    }
+    let seconds =
+        kubectl.ok(&format!("get {lease} -o jsonpath={{.spec.leaseDurationSeconds}}")).await;
+    // On a loaded machine, the lease may have been lost more often.
+    assert!(matches!(&*seconds, "12" | "24" | "48"), "{seconds}");
+}
+
+#[tokio::test]
+async fn joined_server_whose_api_server_cannot_start_keeps_the_quorum() {
+    let ([first], mut second) = (start_cluster("").await, TestServer::new("s2"));
+    let join = first.invite().await;
+    second.spawn(&format!("{join} {} --apiserver-arg=token-auth-file=missing.csv", second.flags()));
+    wait_until("the error", async || second.read("stderr").contains("engram: cannot start")).await;
+    assert_eq!(second.count_members().await, (2, 0));
+    first.ctl("put key value").await;
+    second.stop().await;
+}
 
 #[tokio::test]
 async fn configuration_file_is_read_at_each_start_and_flags_take_precedence() {
@@ -25,6 +52,11 @@ async fn configuration_file_is_read_at_each_start_and_flags_take_precedence() {
     write(222_000_000);
     server.start("run").await;
     assert!(server.ctl("endpoint status -w json").await.contains("222000000"));
+    server.stop().await;
+    server.start("init").await;
+    let log = server.read("stderr");
+    let notices: Vec<_> = log.lines().filter(|line| line.contains("no longer applies")).collect();
+    assert_eq!(notices, ["engram: --config was given before, and no longer applies"]);
 }
 
 #[tokio::test]
