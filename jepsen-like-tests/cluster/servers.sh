@@ -71,10 +71,10 @@ start_engram() {
   await_node "$1"
 }
 
-# stop_engram MACHINE: sends SIGTERM, and fails unless the process exits with 0.
+# stop_engram MACHINE [SIGNAL]: sends SIGTERM by default, and fails unless the process exits with 0.
 stop_engram() {
   # shellcheck disable=SC2016 # The shell on the machine reads the file.
-  on "$1" sh -c 'kill "$(cat /run/launched.pid)"'
+  on "$1" sh -c 'kill -s "$0" "$(cat /run/launched.pid)"' "${2:-TERM}"
   wait "${nodes[$1]}"
 }
 
