@@ -164,6 +164,8 @@ fn read_controllers(local: &LocalServer, given: &[String]) -> Result<Controllers
     setup.options.identity = format!("{}_{}", server.name, server.id);
     for election in &mut setup.options.elections {
         election.identity.clone_from(&setup.options.identity);
+        // With a longer suspension, the retained caches would show healthy nodes as silent.
+        election.suspension_max = Duration::from_secs(15);
     }
     Ok(setup)
 }

@@ -4,12 +4,16 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
+use controller_runtime::leader::{Election, lead};
+use controllers::joining::ClusterApi;
 use http_body_util::{BodyExt as _, Either, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
 use hyper_util::rt::TokioIo;
+use rustix::process::Signal;
 use serde_json::{Value, json};
+use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 
@@ -236,4 +240,39 @@ async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
     reader
         .until("get --raw /metrics", "engram_controllers_up{controller=\"ttl-controller\"} 1")
         .await;
+}
+
+#[tokio::test]
+async fn suspended_leader_holds_its_writes_and_resumes_unless_another_process_had_the_lease() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
+    let api = ClusterApi::open(&folder.path().join("kubeconfig"), None).await.expect("a client");
+    let mut election = Election::new("test", "me", Duration::from_secs(3));
+    election.suspension_max = TIMEOUT * 10;
+    let (sender, term) = tokio::sync::oneshot::channel();
+    let leading = tokio::spawn(lead(api.0.clone(), election, Default::default(), |term| {
+        drop(sender.send(term));
+        std::future::pending()
+    }));
+    let reply = |_| async { std::io::Result::Ok(hyper::Response::new(String::new())) };
+    let mock = controller_runtime::Client::new(tower::service_fn(reply), "default");
+    let fenced = ClusterApi(term.await.expect("a term").fence(&mock));
+    let write = async |limit| tokio::time::timeout(limit, fenced.annotate("a", "b", "c")).await;
+
+    dev.signal(Signal::STOP);
+    let held = programs::pause::until("writes are held", TIMEOUT, async || {
+        write(Duration::from_secs(1)).await.err().ok_or("not held".to_owned())
+    });
+    held.await.expect("the term is suspended");
+    fenced.get("/version").await.expect("reads go on");
+    dev.signal(Signal::CONT);
+    write(TIMEOUT).await.expect("the term resumes").expect("the write is sent");
+
+    // An empty holder shows that another process has held and released the Lease.
+    let path = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/test";
+    let patch = hyper::Request::patch(path).header("content-type", "application/merge-patch+json");
+    let patch = patch.body(br#"{"spec": {"holderIdentity": ""}}"#.to_vec()).expect("a request");
+    api.0.request_text(patch).await.expect("patched");
+    tokio::time::timeout(TIMEOUT, leading).await.expect("the term ends").expect("no panic");
+    assert!(write(TIMEOUT).await.expect("not held").is_err());
 }

@@ -20,6 +20,7 @@ use kube::api::PostParams;
 use kube::client::Body;
 use kube::{Client, Resource};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::{BoxError, service_fn};
@@ -46,7 +47,7 @@ static TERMS: Mutex<Vec<Weak<Term>>> = Mutex::new(Vec::new());
 /// Returns whether this process still runs as a leader long after it failed to renew its Lease.
 pub fn is_renewal_overdue() -> bool {
     let terms = TERMS.lock();
-    terms.iter().filter_map(Weak::upgrade).any(|it| it.deadline.lock().elapsed() > OVERDUE_AFTER)
+    terms.iter().filter_map(Weak::upgrade).any(|it| it.deadline.borrow().elapsed() > OVERDUE_AFTER)
 }
 
 /// The parameters of a leader election.
@@ -64,6 +65,10 @@ pub struct Election {
     pub renew_deadline: Duration,
     /// The interval between attempts to acquire or renew the Lease.
     pub retry_period: Duration,
+    /// How long a term is only suspended after its renew deadline. Its writes wait meanwhile, and
+    /// it resumes if no other process has held the Lease. An overloaded leader thus keeps its
+    /// caches, instead of adding to the load by filling them again.
+    pub suspension_max: Duration,
 }
 
 impl Election {
@@ -77,6 +82,7 @@ impl Election {
             duration,
             renew_deadline: duration * 2 / 3,
             retry_period: duration * 2 / 15,
+            suspension_max: Duration::ZERO,
         }
     }
 }
@@ -88,20 +94,25 @@ pub struct Term {
     pub stop: CancellationToken,
     lost: CancellationToken,
     /// The time until which no other process can lead, minus a margin for in-flight requests.
-    deadline: Arc<Mutex<Instant>>,
+    deadline: watch::Sender<Instant>,
+    may_resume: bool,
 }
 
 impl Term {
     /// Returns a client whose requests fail once the Lease is lost, including requests that are
-    /// already in flight.
+    /// already in flight. If the term can be suspended, this applies only to writes.
     pub fn fence(&self, client: &Client) -> Client {
         let (term, inner) = (self.clone(), client.clone());
         let send = service_fn(move |request: http::Request<Body>| {
             let (term, inner) = (term.clone(), inner.clone());
             async move {
+                let is_fenced = !term.may_resume || request.method() != http::Method::GET;
+                if is_fenced && term.may_resume {
+                    term.lost.run_until_cancelled(term.wait_until_renewed()).await;
+                }
                 tokio::select! {
                     biased;
-                    () = term.wait_until_lost() => Err(BoxError::from("the leader lease was lost")),
+                    () = term.wait_until_lost(), if is_fenced => Err(BoxError::from("the leader lease was lost")),
                     response = inner.send(request) => response.map_err(BoxError::from),
                 }
             }
@@ -109,12 +120,24 @@ impl Term {
         Client::new(send, client.default_namespace())
     }
 
+    async fn wait_until_renewed(&self) {
+        drop(self.deadline.subscribe().wait_for(|deadline| Instant::now() < *deadline).await);
+    }
+
+    /// Waits until the deadline passes without a renewal.
+    async fn wait_until_overdue(&self) {
+        while Instant::now() < *self.deadline.borrow() {
+            let deadline = *self.deadline.borrow();
+            tokio::time::sleep_until(deadline).await;
+        }
+    }
+
     /// Waits until the Lease is lost. It checks the clock on every poll, because after the process
     /// was paused, a worker may run before the task that renews the Lease.
     async fn wait_until_lost(&self) {
-        let mut lost = pin!(self.lost.cancelled());
-        poll_fn(|context| match Instant::now() < *self.deadline.lock() {
-            true => lost.as_mut().poll(context),
+        let mut lost = pin!(self.lost.run_until_cancelled(self.wait_until_overdue()));
+        poll_fn(|context| match Instant::now() < *self.deadline.borrow() {
+            true => lost.as_mut().poll(context).map(drop),
             false => Poll::Ready(()),
         })
         .await;
@@ -134,16 +157,24 @@ where
     let mut candidate = Candidate { api, election, seen: None };
     let Some(deadline) = shutdown.run_until_cancelled(candidate.acquire()).await else { return };
     tracing::info!(lease = candidate.election.lease, "acquired the lease");
-    let _leading = GaugeGuard::new(&leading);
     let term = Arc::new(Term {
         stop: shutdown.child_token(),
         lost: CancellationToken::new(),
-        deadline: Arc::new(Mutex::new(deadline)),
+        deadline: watch::Sender::new(deadline),
+        may_resume: !candidate.election.suspension_max.is_zero(),
     });
     TERMS.lock().retain(|other| other.strong_count() > 0);
     TERMS.lock().push(Arc::downgrade(&term));
+    let report = async {
+        loop {
+            term.wait_until_renewed().await;
+            let _leading = GaugeGuard::new(&leading);
+            term.wait_until_overdue().await;
+        }
+    };
     let has_finished = tokio::select! {
         biased;
+        () = report => false,
         () = candidate.keep_renewing(&term) => false,
         () = work(Term::clone(&term)) => true,
     };
@@ -169,7 +200,7 @@ impl Candidate {
             // Compute the deadline before the request. Other candidates count from the write, which
             // may happen long before its response arrives.
             let deadline = Instant::now() + self.election.renew_deadline;
-            match tokio::time::timeout_at(deadline, self.try_hold()).await {
+            match tokio::time::timeout_at(deadline, self.try_hold(true)).await {
                 Ok(Ok(true)) => return deadline,
                 Ok(Err(error)) => tracing::warn!(%error, "the lease was not acquired"),
                 Ok(Ok(false)) | Err(_) => {}
@@ -181,15 +212,15 @@ impl Candidate {
     /// Keeps renewing the Lease, and returns when it is lost.
     async fn keep_renewing(&mut self, term: &Term) {
         loop {
-            let deadline = *term.deadline.lock();
+            let deadline = *term.deadline.borrow() + self.election.suspension_max;
             let renewal = async {
                 tokio::time::sleep(self.election.retry_period).await;
-                (Instant::now(), self.try_hold().await)
+                (Instant::now(), self.try_hold(!term.may_resume).await)
             };
             let outcome = tokio::time::timeout_at(deadline, renewal).await.ok();
             match outcome.filter(|_| Instant::now() < deadline) {
                 Some((began, Ok(true))) => {
-                    *term.deadline.lock() = began + self.election.renew_deadline;
+                    term.deadline.send_replace(began + self.election.renew_deadline);
                 }
                 Some((_, Ok(false))) => {
                     return tracing::warn!("another instance took the leader lease");
@@ -201,7 +232,7 @@ impl Candidate {
     }
 
     /// Acquires or renews the Lease if that is allowed. Returns whether this process now holds it.
-    async fn try_hold(&mut self) -> Result<bool, kube::Error> {
+    async fn try_hold(&mut self, may_take_over: bool) -> Result<bool, kube::Error> {
         let lease = match self.api.get(&self.election.lease).await {
             Ok(lease) => lease,
             Err(error) if is_not_found(&error) => return self.create().await,
@@ -210,6 +241,9 @@ impl Candidate {
         let spec = lease.spec.clone().unwrap_or_default();
         let holder = spec.holder_identity.clone().unwrap_or_default();
         let is_holder = holder == self.election.identity;
+        if !is_holder && !may_take_over {
+            return Ok(false);
+        }
         let is_first_look = self.seen.is_none();
         if !is_holder && !holder.is_empty() && !self.has_expired(&lease, &spec) {
             if is_first_look {
