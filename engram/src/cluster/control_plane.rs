@@ -69,7 +69,7 @@ pub(crate) async fn run(
     let mut node_task = None;
     let running = async {
         prepare_cluster(&context, &client).await;
-        context.spawn(manifests::follow(Arc::clone(&context), client.clone()));
+        context.spawn(manifests::follow(Arc::clone(&context)));
         if let Some(host) = &node {
             start_node(&context, host, &mut node_task).await;
         }

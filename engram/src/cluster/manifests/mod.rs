@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use controller_runtime::Client;
+use controllers::joining::ClusterApi;
 use controllers::manifests::ManifestApplier;
 
 use super::context::ServerContext;
@@ -18,11 +18,18 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Follows the folder until the future is dropped.
-pub(super) async fn follow(context: Arc<ServerContext>, client: Client) -> Result<()> {
+pub(super) async fn follow(context: Arc<ServerContext>) -> Result<()> {
     let path = context.local.folder.0.join("manifests");
     if let Err(error) = std::fs::create_dir_all(&path) {
         tracing::warn!(%error, "cannot create the folder for manifests");
     }
+    let client = loop {
+        match ClusterApi::open(&context.local.folder.pki().admin_kubeconfig(), None).await {
+            Ok(api) => break api.0,
+            Err(error) => tracing::warn!(%error, "cannot apply the manifests"),
+        }
+        tokio::time::sleep(REPAIR_INTERVAL).await;
+    };
     let server = &context.local.state.server.name;
     let mut applier = ManifestApplier::new(client, server, context.shutdown.clone());
     let (mut folder, _) = scan(ManifestFolder::new(path)).await?;

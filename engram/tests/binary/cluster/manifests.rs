@@ -96,7 +96,7 @@ async fn manifests_in_all_usual_forms_are_applied_and_bad_files_are_named() {
     kubectl.ok(r#"patch configmap crlf -p {"data":{"a":"drift","b":"kept"}}"#).await;
     kubectl.ok("delete configmap utf-16 stream --wait=false").await;
     kubectl.until("get configmaps", "utf-16").await;
-    assert_eq!(read_data(&server, "crlf").await, r#"{"a":"é","b":"kept"}"#);
+    kubectl.until("get configmap crlf -o jsonpath={.data}", r#"{"a":"é","b":"kept"}"#).await;
     let names = kubectl.ok("get configmaps").await;
     assert!(names.contains("saved") && !names.contains("stream"), "{names}");
 }
