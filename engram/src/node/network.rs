@@ -128,12 +128,8 @@ impl PodNetwork {
         PodTraffic { address: host.address, own: self.own.clone(), pods, peers }
     }
 
-    /// Returns the MTU of pods. It always leaves space for the tunnel's headers, because a running
-    /// pod keeps its MTU when the first node of another subnet joins.
     fn mtu(&self) -> u64 {
-        // The loopback interface's MTU is higher than a bridge accepts.
-        let mtu = self.uplink_mtu.min(9000).saturating_sub(TUNNEL_HEADER_BYTES);
-        if self.is_dual_stack() { mtu.max(IPV6_MTU_MIN) } else { mtu }
+        pod_mtu(self.uplink_mtu, self.is_dual_stack())
     }
 
     fn plugins(&self) -> Value {
@@ -147,4 +143,12 @@ impl PodNetwork {
             {"type": "portmap", "capabilities": {"portMappings": true}},
         ]})
     }
+}
+
+/// Returns the MTU of a node's pods. It always leaves space for the tunnel's headers, because a
+/// running pod keeps its MTU when the first node of another subnet joins.
+fn pod_mtu(uplink_mtu: u64, has_ipv6: bool) -> u64 {
+    // The loopback interface's MTU is higher than a bridge accepts.
+    let mtu = uplink_mtu.clamp(576, 9000) - TUNNEL_HEADER_BYTES;
+    if has_ipv6 { mtu.max(IPV6_MTU_MIN) } else { mtu }
 }

@@ -31,20 +31,24 @@ pub(super) struct Attachment {
     pub(super) subnets: Vec<IpRange>,
     /// Whether the nodes on those subnets must use the tunnel too.
     pub(super) needs_tunnel: bool,
+    /// The MTU of the interface that has the node's address.
+    pub(super) mtu: u64,
 }
 
 impl Attachment {
     pub(super) fn encode(&self) -> String {
         let subnets: Vec<String> = self.subnets.iter().map(IpRange::to_string).collect();
-        json!({"version": 1, "subnets": subnets, "forceVxlan": self.needs_tunnel}).to_string()
+        json!({"version": 1, "subnets": subnets, "forceVxlan": self.needs_tunnel, "mtu": self.mtu})
+            .to_string()
     }
 
-    fn decode(text: &str) -> Option<Self> {
-        let fields: Value = text.parse().ok()?;
+    fn published_by(node: &NodeSummary) -> Option<Self> {
+        let fields: Value = node.network.as_ref()?.parse().ok()?;
         let subnets = fields.get("subnets")?.as_array()?.iter();
         Some(Self {
             subnets: subnets.filter_map(|it| it.as_str()?.parse().ok()).collect(),
             needs_tunnel: fields.get("forceVxlan").is_some_and(|it| it == true),
+            mtu: fields.get("mtu").and_then(Value::as_u64).unwrap_or(u64::MAX),
         })
     }
 
@@ -65,7 +69,7 @@ pub(super) enum NextHop {
 impl NextHop {
     fn choose(own: &NodeSummary, near: &Attachment, peer: &NodeSummary, v6: bool) -> Option<Self> {
         let address = peer.address.filter(|it| Some(*it) != own.address)?;
-        let Some(far) = peer.network.as_deref().and_then(Attachment::decode) else {
+        let Some(far) = Attachment::published_by(peer) else {
             // The peer is still starting, or runs a release that has only direct IPv4 routes.
             let is_routed = !v6 && (near.reaches(address.into()) || peer.ready_at.is_some());
             return is_routed.then_some(Self::Direct(address.into()));
@@ -85,6 +89,8 @@ impl NextHop {
 pub(super) struct Routes {
     /// The path to the node that owns each range. No two ranges overlap.
     pub(super) via: BTreeMap<IpRange, NextHop>,
+    /// The MTU of the node that owns a range, if it is smaller than this machine's.
+    pub(super) smaller_mtus: BTreeMap<IpRange, u64>,
     /// A message for each range that is not routed.
     pub(super) rejected: Vec<String>,
 }
@@ -123,6 +129,9 @@ impl Routes {
                         taken.insert(range);
                         let hop = NextHop::choose(own, attachment, node, v6);
                         routes.via.extend(hop.map(|hop| (range, hop)));
+                        let far =
+                            Attachment::published_by(node).filter(|it| it.mtu < attachment.mtu);
+                        routes.smaller_mtus.extend(far.map(|far| (range, far.mtu)));
                         continue;
                     }
                 };
@@ -175,7 +184,8 @@ mod tests {
         ];
         let pods = Vec::from_iter(pods.map(range));
         let cluster = ClusterRanges { pods, services: vec![range("10.96.0.0/16")] };
-        let attachment = Attachment { subnets: vec![range("10.0.0.0/24")], needs_tunnel: false };
+        let attachment =
+            Attachment { subnets: vec![range("10.0.0.0/24")], needs_tunnel: false, mtu: 1500 };
         Routes::choose(&nodes[2], &attachment, &nodes, &cluster)
     }
 
@@ -209,7 +219,7 @@ mod tests {
     #[test]
     fn both_ends_choose_the_same_path() {
         let end = |text: &str, needs_tunnel: bool| {
-            let attachment = Attachment { subnets: vec![range(text)], needs_tunnel };
+            let attachment = Attachment { subnets: vec![range(text)], needs_tunnel, mtu: 1500 };
             let address = text.split('/').next().unwrap().parse().ok();
             let network = Some(attachment.encode());
             (NodeSummary { address, network, ..NodeSummary::default() }, attachment)

@@ -18,7 +18,7 @@ pub(super) async fn install(traffic: &PodTraffic) -> Result<()> {
         write_chain(program_for(v6), "nat", Hook::Postrouting, &rules, "").await?;
     }
     let guards = traffic.tunnel_guards(Hook::Input);
-    write_chain("iptables", "mangle", Hook::Input, &guards, &peer_chains(traffic)).await?;
+    write_chain("iptables", "mangle", Hook::Input, &guards, &peer_chains(traffic).await).await?;
     let guards = traffic.tunnel_guards(Hook::Forward);
     write_chain("iptables", "mangle", Hook::Forward, &guards, "").await
 }
@@ -161,7 +161,7 @@ fn general_target(rule: &str) -> Option<&str> {
     }
 }
 
-fn peer_chains(traffic: &PodTraffic) -> String {
+async fn peer_chains(traffic: &PodTraffic) -> String {
     let mut chains = BTreeMap::<u8, String>::new();
     for peer in &traffic.peers {
         let bits = peer.octets()[3] & PEER_CHAIN_MASK;
@@ -169,6 +169,12 @@ fn peer_chains(traffic: &PodTraffic) -> String {
             &format!("-A ENGRAM-PEERS-{bits} -s {peer} -j ACCEPT\n");
     }
     let mut script = ":ENGRAM-PEERS - [0:0]\n".to_owned();
+    for jump in list_rules("iptables", "mangle", "ENGRAM-PEERS").await.unwrap_or_default() {
+        let bits = jump.rsplit('-').next().and_then(|bits| bits.parse::<u8>().ok());
+        if let Some(bits) = bits.filter(|bits| !chains.contains_key(bits)) {
+            script += &format!(":ENGRAM-PEERS-{bits} - [0:0]\n-X ENGRAM-PEERS-{bits}\n");
+        }
+    }
     for (bits, rules) in chains {
         script += &format!(
             ":ENGRAM-PEERS-{bits} - [0:0]\n{rules}\

@@ -1,7 +1,7 @@
 //! Keeps the pod network current while nodes come and go, and other programs reload the firewall.
 
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use controllers::joining::{NodeSummary, NodeWatch};
@@ -13,6 +13,8 @@ use crate::node::host::NodeHost;
 use crate::node::routes::{Attachment, ClusterRanges, Routes};
 
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a restarted kube-proxy may take to write its rules.
+const PROXY_START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The reason and the message of a warning event.
 type Warning = (&'static str, String);
@@ -20,11 +22,11 @@ type Warning = (&'static str, String);
 /// The state of the pod network as it was last applied.
 #[derive(Default)]
 pub(in crate::node) struct NetworkKeeper {
-    /// How the machine is attached to its network, and the MTU of that network.
-    uplink: Option<(Attachment, u64)>,
+    uplink: Option<Attachment>,
     applied: Option<PodNetwork>,
     firewall_outline: String,
-    had_services: bool,
+    /// When the loss of kube-proxy's rules was last reported, if they have not returned since.
+    services_lost_at: Option<Instant>,
     /// The error that keeps pods from running, if any.
     pub(in crate::node) fault: Option<String>,
 }
@@ -59,8 +61,13 @@ impl NetworkKeeper {
             self.firewall_outline = outline;
             self.invalidate();
         }
-        let has_services = firewall::has_services(host.flags.uses_nftables()).await;
-        std::mem::replace(&mut self.had_services, has_services) && !has_services
+        if firewall::has_services(host.flags.uses_nftables()).await {
+            self.services_lost_at = None;
+        } else if self.services_lost_at.is_none_or(|it| it.elapsed() > PROXY_START_TIMEOUT) {
+            self.services_lost_at = Some(Instant::now());
+            return true;
+        }
+        false
     }
 
     async fn update(
@@ -72,7 +79,7 @@ impl NetworkKeeper {
         let nodes = watch.nodes();
         let stored = nodes.iter().find(|node| node.name == host.name && node.pod_range.is_some());
         let Some(stored) = stored else { return Ok(Vec::new()) };
-        let (attachment, uplink_mtu) = match &self.uplink {
+        let attachment = match &self.uplink {
             Some(uplink) => uplink.clone(),
             None => self.uplink.insert(inspect_uplink(host).await?).clone(),
         };
@@ -82,7 +89,7 @@ impl NetworkKeeper {
             own: own.pod_range.into_iter().chain(own.pod_range_v6).collect(),
             routes: Routes::choose(&own, &attachment, &nodes, cluster),
             cluster: cluster.clone(),
-            uplink_mtu,
+            uplink_mtu: attachment.mtu,
         };
         // Two machines that use one name must not overwrite each other's annotation in a loop.
         let text = attachment.encode();
@@ -106,7 +113,7 @@ async fn publish(watch: &NodeWatch, node: &str, text: &str) -> Result<()> {
     Ok(tokio::time::timeout(PUBLISH_TIMEOUT, watch.publish_network(node, text)).await??)
 }
 
-async fn inspect_uplink(host: &NodeHost) -> Result<(Attachment, u64)> {
+async fn inspect_uplink(host: &NodeHost) -> Result<Attachment> {
     let uplink = Uplink::find(host.address.into()).await?;
     let mut subnets = Vec::from_iter(uplink.subnet);
     if let Some(address) = host.flags.address_v6() {
@@ -115,7 +122,7 @@ async fn inspect_uplink(host: &NodeHost) -> Result<(Attachment, u64)> {
     // firewalld decides by the interface on which a packet arrives, so traffic to pods needs an
     // interface of its own.
     let needs_tunnel = host.flags.force_vxlan || firewall::is_firewalld_running();
-    Ok((Attachment { subnets, needs_tunnel }, uplink.mtu))
+    Ok(Attachment { subnets, needs_tunnel, mtu: uplink.mtu })
 }
 
 fn rejection_warning(rejected: &[String]) -> Option<Warning> {

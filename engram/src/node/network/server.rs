@@ -71,8 +71,8 @@ impl ServerRoutes {
         if nodes.is_empty() && !self.has_routes {
             return Ok(());
         }
-        let subnets = Vec::from_iter(Uplink::find(address.into()).await?.subnet);
-        let attachment = Attachment { subnets, needs_tunnel: false };
+        let Uplink { mtu, subnet } = Uplink::find(address.into()).await?;
+        let attachment = Attachment { subnets: Vec::from_iter(subnet), needs_tunnel: false, mtu };
         let own = NodeSummary { address: Some(address), ..NodeSummary::default() };
         let mut routes = Routes::choose(&own, &attachment, &nodes, &self.cluster);
         if let Some((range, _)) = routes.tunnels().next()

@@ -10,8 +10,8 @@ use anyhow::{Context as _, Result, anyhow};
 use controllers::network::ip_range::IpRange;
 use serde_json::Value;
 
-use super::TUNNEL;
 use super::links::tunnel_mac;
+use super::{TUNNEL, pod_mtu};
 use crate::node::programs::{run, run_line};
 use crate::node::routes::{NextHop, Routes};
 
@@ -21,11 +21,16 @@ const BATCH_COMMANDS_MAX: usize = 400;
 type Entries = BTreeSet<String>;
 
 pub(super) fn routes_to_pods(routes: &Routes) -> Entries {
-    let entry = |(range, hop): (&IpRange, &NextHop)| match *hop {
-        NextHop::Direct(gateway) => format!("{range} via {gateway}"),
-        NextHop::Tunnel(peer) => {
-            format!("{range} via {} dev {TUNNEL} onlink", tunnel_gateway(*range, peer))
-        }
+    let entry = |(range, hop): (&IpRange, &NextHop)| {
+        let path = match *hop {
+            NextHop::Direct(gateway) => format!("{range} via {gateway}"),
+            NextHop::Tunnel(peer) => {
+                format!("{range} via {} dev {TUNNEL} onlink", tunnel_gateway(*range, peer))
+            }
+        };
+        // Path MTU discovery by the pod is not enough: this machine reassembles the pod's IPv6
+        // fragments, and cuts them again at the route's MTU.
+        append_mtu(path, routes.smaller_mtus.get(range).map(|mtu| pod_mtu(*mtu, range.is_v6())))
     };
     routes.via.iter().map(entry).collect()
 }
@@ -42,14 +47,19 @@ pub(super) async fn set_routes(mark: &str, wanted: Entries) -> Result<()> {
 fn route_entry(route: &Value) -> Option<String> {
     let (target, device) = (text(route, "dst")?, text(route, "dev")?);
     let range = target.parse::<IpAddr>().map(IpRange::from).or_else(|_| target.parse()).ok()?;
-    Some(match (text(route, "gateway"), text(route, "prefsrc")) {
+    let path = match (text(route, "gateway"), text(route, "prefsrc")) {
         (Some(gateway), _) if device == TUNNEL => {
             format!("{range} via {gateway} dev {TUNNEL} onlink")
         }
         (Some(gateway), _) => format!("{range} via {gateway}"),
         (None, Some(source)) => format!("{range} dev {device} src {source}"),
         (None, None) => format!("{range} dev {device}"),
-    })
+    };
+    Some(append_mtu(path, route.pointer("/metrics/0/mtu").and_then(Value::as_u64)))
+}
+
+fn append_mtu(route: String, mtu: Option<u64>) -> String {
+    mtu.map(|mtu| format!("{route} mtu {mtu}")).unwrap_or(route)
 }
 
 /// Maps each gateway in the tunnel to a MAC address, and that to the address of its node.
