@@ -115,7 +115,7 @@ impl<'a> CommittedKeyring<'a> {
         if find_revision().await?.is_none() {
             store.put_if(RECORD, &record, self.revision).await?;
         }
-        self.revision = find_revision().await?.context(CONFLICT)?;
+        self.revision = find_revision().await?.map_or_else(|| reject(CONFLICT), Ok)?;
         Ok(())
     }
 

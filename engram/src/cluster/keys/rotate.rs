@@ -22,6 +22,7 @@ use crate::cluster::confirm::ConfirmFlags;
 use crate::cluster::flags::parse_lifetime;
 use crate::cluster::folder::LocalServer;
 use crate::cluster::management::CallError;
+use crate::cluster::token;
 use crate::help;
 
 /// The time in which the parts of a server reload their files.
@@ -108,7 +109,7 @@ impl RotateCommand {
 
     async fn rotate(&self, local: &LocalServer, keys: &mut CommittedKeyring<'_>) -> Result<()> {
         let [accept, switch, retire] = self.describe_steps();
-        keys.commit().await?;
+        wait_for(async || keys.commit().await).await?;
         loop {
             let installed_for = self.complete_stage(local, keys).await?;
             let step = match keys.keyring.stage(self.target) {
@@ -128,15 +129,15 @@ impl RotateCommand {
                 RotationStage::NewInUse => retire,
             };
             wait_for(async || keys.propose(self.target).await).await?;
-            keys.commit().await?;
+            wait_for(async || keys.commit().await).await?;
             help::print_stdout(&format!("Now: {step}\n"));
         }
         if self.target == RotationTarget::Ca {
             // Only the joining side checks a token's CA, so an old token could still get the keys.
-            local.store().await?.delete_all(crate::cluster::token::RECORDS).await?;
+            wait_for(async || local.store().await?.delete_all(token::RECORDS).await).await?;
         }
         keys.rotating = None;
-        keys.commit().await
+        wait_for(async || keys.commit().await).await
     }
 
     /// Brings the whole cluster to the committed keyring, and returns how long servers have had it.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 
-use super::{Connection, etcdctl, etcdctl_command, is_valid, kubectl_with, write};
+use super::{OpenConnection, etcdctl, etcdctl_command, is_valid, kubectl_with, under_load, write};
 use crate::cluster::rig::{TestServer, start_cluster, wait_until};
 
 async fn check_denied(server: &TestServer, env: &str, line: &str) {
@@ -32,7 +32,7 @@ async fn store_credentials_reach_only_their_prefix_until_they_are_revoked() {
     check_denied(&server, r"it\'s/env", "del /shop/a").await;
     server.ok("credentials monitor --metrics-only").await;
     assert!(
-        Connection::open(&server, 1, "monitor/client.pem")
+        OpenConnection::open(&server, 1, "monitor/client.pem")
             .await
             .get("/metrics")
             .await
@@ -94,6 +94,12 @@ async fn users_and_applications_get_no_access_to_kubernetes_unless_it_is_granted
     ] {
         server.fails(line, message).await;
     }
+    let changes = async {
+        for flag in ["--prefix=/app/", "--revoke"].repeat(5) {
+            server.ok(&format!("credentials app {flag}")).await;
+        }
+    };
+    under_load(std::slice::from_ref(&server), changes).await;
     write(&server, "env", &server.ok("env").await);
     assert_eq!(etcdctl(&server, "env", "user list").await, "root\n");
 }

@@ -98,9 +98,9 @@ async fn etcdctl(server: &TestServer, env: &str, line: &str) -> String {
 }
 
 /// A TLS connection that presents a certificate, and stays open between requests.
-struct Connection(tokio_rustls::client::TlsStream<TcpStream>);
+struct OpenConnection(tokio_rustls::client::TlsStream<TcpStream>);
 
-impl Connection {
+impl OpenConnection {
     /// Connects to the API port plus `offset`, with a `.pem` file in `home`.
     async fn open(server: &TestServer, offset: u16, pem: &str) -> Self {
         let path = server.home.path().join(pem);

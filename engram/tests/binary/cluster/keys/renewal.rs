@@ -7,7 +7,9 @@ use rcgen::{DnType, DnValue, KeyPair};
 use rustix::process::Signal;
 use serde_json::json;
 
-use super::{Connection, check_controllers, etcdctl, is_valid, read_keyring, under_load, write};
+use super::{
+    OpenConnection, check_controllers, etcdctl, is_valid, read_keyring, under_load, write,
+};
 use crate::cluster::rig::{start_cluster, wait_until};
 
 #[tokio::test]
@@ -18,7 +20,7 @@ async fn certificates_are_renewed_under_load_and_expired_ones_are_rejected() {
     for file in files {
         write(server, file, &server.read(&format!("cluster/pki/{file}")));
     }
-    let mut store = Connection::open(server, 1, "store-admin.pem").await;
+    let mut store = OpenConnection::open(server, 1, "store-admin.pem").await;
     assert!(store.get("/version").await.contains("200"));
     let expiry = wait_until("the expiry", async || {
         // The requests keep the connection from being closed as idle.
@@ -38,7 +40,7 @@ async fn certificates_are_renewed_under_load_and_expired_ones_are_rejected() {
     for ((offset, file), reason) in
         (0..).zip(files).zip(["401", "CertificateExpired", "CertificateExpired"])
     {
-        let response = Connection::open(server, offset, file).await.get("/version").await;
+        let response = OpenConnection::open(server, offset, file).await.get("/version").await;
         assert!(response.contains(reason), "{file}: {response}");
     }
     assert!(!servers[0].read("stderr").contains("rejected a client certificate"));

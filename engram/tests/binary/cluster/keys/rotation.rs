@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Connection, check_controllers, kubectl_with, read_keyring, under_load, write};
+use super::{OpenConnection, check_controllers, kubectl_with, read_keyring, under_load, write};
 use crate::cluster::rig::{TestServer, start_cluster, wait_until};
 
 const KEYRING: &str = "cluster/keyring.json";
@@ -43,7 +43,7 @@ async fn rotate_cas([one, two]: &[TestServer; 2]) {
     two.fails("rotate encryption-key --yes", "first repeat `engram cluster rotate ca`").await;
     old_user.ok("auth whoami").await;
     let new_user = kubectl_with(one, "new", &one.ok("kubeconfig ann").await);
-    let mut shop = Connection::open(one, 1, "shop/client.pem").await;
+    let mut shop = OpenConnection::open(one, 1, "shop/client.pem").await;
     assert!(shop.get("/version").await.contains("200"));
     let plan = two.ok("rotate ca --yes").await;
     assert!(plan.contains("credentials of shop") && !plan.contains("of ann"), "{plan}");
@@ -132,7 +132,7 @@ async fn an_interrupted_rotation_continues_on_any_server_and_includes_a_new_serv
         assert_eq!((generation(server), server.read(KEYRING)), (4, one.read(KEYRING)));
         server.ctl("put key value").await;
     }
-    assert_eq!(one.ctl("get --prefix /engram/cluster/tokens/").await, "");
+    assert_eq!(one.ctl("get --prefix /engram/cluster/tokens/").await, "no such key\n");
 }
 
 /// Rotates the CAs, and kills the command once the watched servers have this generation.
