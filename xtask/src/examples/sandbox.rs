@@ -36,9 +36,10 @@ pub(super) fn run(root: &Path, pages: &[(String, String)]) -> Result<bool> {
     Ok(failed == 0 && !pages.is_empty())
 }
 
-/// Returns shell code that runs `commands` on another machine of the sandbox.
-pub(super) fn run_on(machine: &str, commands: &str) -> String {
-    format!("on {machine} bash -euo pipefail -c '{}'", commands.replace('\'', r"'\''"))
+/// Returns shell code that runs `commands` on other machines of the sandbox, one after the other.
+pub(super) fn run_on(machines: &str, commands: &str) -> String {
+    let commands = commands.replace('\'', r"'\''");
+    format!("for machine in {machines}; do on $machine bash -euo pipefail -c '{commands}'; done")
 }
 
 /// Makes a page's folder look like the repository's root.

@@ -171,6 +171,8 @@ pub(crate) const SUITES: &[Suite] = &[
     on_nodes("node footprint", 4, "jepsen-like-tests/cluster/node/footprint.sh").on_release_build(),
     on_nodes("containers", 1, "jepsen-like-tests/cluster/node/sample.sh").whole_in_test(),
     on_nodes("streams", 3, "jepsen-like-tests/cluster/streams.sh"),
+    on_nodes("cluster measurements", 4, "jepsen-like-tests/cluster/drill/failover.sh").alone(),
+    on_nodes("cluster outages", 25, "jepsen-like-tests/cluster/drill/drill.sh").alone(),
     on_nodes("pages with containers", 35, "jepsen-like-tests/cluster/pages.sh"),
     script(
         "end-to-end tests beyond conformance",

@@ -1,0 +1,24 @@
+# shellcheck shell=bash
+# The hidden steps of docs/how-to/production.md. Its hosts boot Debian with systemd, and share the page's working directory.
+# shellcheck source=jepsen-like-tests/packages/systemd.sh
+. "${root:?}/jepsen-like-tests/packages/systemd.sh"
+
+add_hosts() {
+  local host
+  cp "${ENGRAM_DIST:?}"/*.deb "$(busybox_image)" .
+  cp -r "$ENGRAM_CACHE/haproxy" repository
+  # A block ends when its output is closed, so the machines must not inherit it.
+  for host in server{1,2,3} worker{1,2} balancer; do add_debian "$host" &>>"$SANDBOX/hosts.log"; done
+  echo "deb [trusted=yes] file:$PWD/repository ./" | on balancer tee /etc/apt/sources.list
+  on balancer apt-get update
+}
+
+switch_off() {
+  mv "$SANDBOX/.$1.outer" "$SANDBOX/.machines/$1"
+  kill_machine "$1"
+}
+
+switch_on() {
+  boot_machine "$1"
+  start_systemd "$1"
+} &>>"$SANDBOX/hosts.log"
