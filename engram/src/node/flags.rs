@@ -75,7 +75,7 @@ pub(crate) struct HostFlags {
     /// address [default: the IPv4 address of the default route]
     #[arg(long, value_name = "IP[,IP]", value_parser = parse_node_addresses)]
     pub(super) node_ip: Option<NodeAddresses>,
-    /// Use VXLAN also to nodes on the same subnet, for networks that drop packets with pod addresses
+    /// Use VXLAN also to nodes on the same subnet, for networks that drop pod addresses
     #[arg(long)]
     pub(super) force_vxlan: bool,
     /// The mode in which kube-proxy forwards to Services [default: iptables, or nftables on a

@@ -50,7 +50,7 @@ impl ManifestFolder {
             self.files.insert(name, file);
         }
         self.stamps = stamps;
-        // A file that has disappeared may have been renamed, so it counts until the others are read.
+        // A missing file may have been renamed, so it counts until the others are read.
         if self.files.values().any(|file| matches!(file, ManifestFile::Changing)) {
             self.files.append(&mut earlier);
         }
