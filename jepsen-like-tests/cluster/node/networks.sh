@@ -1,4 +1,5 @@
 # shellcheck shell=bash
+# shellcheck disable=SC2016 # The scripts in single quotes run in another shell.
 # Helpers for the suites on the pod network. Each node runs the dual-stack pod web-NODE, behind the Service `web`.
 . "$(dirname "${BASH_SOURCE[0]}")/pods.sh"
 

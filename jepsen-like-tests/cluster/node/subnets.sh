@@ -5,7 +5,7 @@
 #   near   192.0.2.0/24      iptables-legacy
 #   far    198.51.100.0/24   only nft, a smaller MTU, and no IPv6 address
 . "$(dirname "$0")/networks.sh"
-. "$cluster/servers.sh"
+. "$(dirname "$0")/../servers.sh"
 in_sandbox || "$root/build/fetch.sh" firewalls
 begin_suite "nodes on two subnets" "$@"
 
@@ -28,6 +28,7 @@ build_network() {
   sysctl -qw net.ipv4.ip_forward=1
   on main ip address add 2001:db8::2/64 dev lan nodad
   on near ip address add 2001:db8::3/64 dev lan nodad
+  # shellcheck disable=SC2016 # The other shell expands the variable.
   on near bash -c 'for it in /usr/sbin/ip{,6}tables{,-save,-restore}; do ln -sf xtables-legacy-multi $it; done'
   on far bash -c 'rm /usr/sbin/ip{,6}tables*; ip link set lan mtu 1400'
   move_far_to 198.51.100.1
