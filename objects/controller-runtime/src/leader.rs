@@ -112,7 +112,9 @@ impl Term {
                 }
                 tokio::select! {
                     biased;
-                    () = term.wait_until_lost(), if is_fenced => Err(BoxError::from("the leader lease was lost")),
+                    () = term.wait_until_lost(), if is_fenced => {
+                        Err(BoxError::from("the leader lease was lost"))
+                    }
                     response = inner.send(request) => response.map_err(BoxError::from),
                 }
             }

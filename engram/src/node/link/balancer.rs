@@ -32,7 +32,7 @@ pub(super) enum ProbeResult {
 
 /// The state of a server, from the best to the worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Health {
+enum BackendHealth {
     Ready,
     /// The server is new, is draining, or has failed one probe.
     Doubtful,
@@ -42,7 +42,7 @@ enum Health {
 #[derive(Clone)]
 struct Backend {
     url: String,
-    health: Health,
+    health: BackendHealth,
     /// The token that closes the current connections to this server.
     closing: CancellationToken,
 }
@@ -78,7 +78,7 @@ impl Balancer {
         for url in urls {
             if all.iter().all(|it| it.url != *url) {
                 let (url, closing) = (url.clone(), CancellationToken::new());
-                all.push(Backend { url, health: Health::Doubtful, closing });
+                all.push(Backend { url, health: BackendHealth::Doubtful, closing });
             }
         }
     }
@@ -89,15 +89,17 @@ impl Balancer {
         let Some(index) = all.iter().position(|it| it.url == url) else { return };
         let before = all[index].health;
         let health = match (result, before) {
-            (ProbeResult::Ready, _) => Health::Ready,
-            (ProbeResult::Draining, _) | (ProbeResult::Failed, Health::Ready) => Health::Doubtful,
-            (ProbeResult::Failed, _) => Health::Down,
+            (ProbeResult::Ready, _) => BackendHealth::Ready,
+            (ProbeResult::Draining, _) | (ProbeResult::Failed, BackendHealth::Ready) => {
+                BackendHealth::Doubtful
+            }
+            (ProbeResult::Failed, _) => BackendHealth::Down,
         };
         all[index].health = health;
-        if (health == Health::Down) != (before == Health::Down) {
+        if (health == BackendHealth::Down) != (before == BackendHealth::Down) {
             tracing::info!(url, ?health, "the state of an API server changed");
         }
-        if health == Health::Down && all.iter().any(|it| it.health == Health::Ready) {
+        if health == BackendHealth::Down && all.iter().any(|it| it.health == BackendHealth::Ready) {
             std::mem::take(&mut all[index].closing).cancel();
             all[index..].rotate_left(1);
         }
@@ -105,12 +107,12 @@ impl Balancer {
 
     /// Returns whether the server is down or has been removed.
     pub(super) fn is_down(&self, url: &str) -> bool {
-        self.lock().iter().all(|it| it.url != url || it.health == Health::Down)
+        self.lock().iter().all(|it| it.url != url || it.health == BackendHealth::Down)
     }
 
     /// Returns the URL of the most preferred server that is not down.
     pub(super) fn preferred(&self) -> Option<String> {
-        self.lock().iter().find(|it| it.health != Health::Down).map(|it| it.url.clone())
+        self.lock().iter().find(|it| it.health != BackendHealth::Down).map(|it| it.url.clone())
     }
 
     pub(super) fn close_connections(&self) {
