@@ -39,7 +39,7 @@ holds_now "a loopback address is rejected" is_rejected loopback --address 127.0.
 holds_now "another machine's address is rejected" prints 'not an address of this machine' cluster_on s4 init --address "$(address_of s1)"
 
 for machine in s1 s2 s3; do
-  echo "measured: the idle server $machine uses $(($(on $machine sh -c 'ps -o rss= "$(cat /run/launched.pid)"') / 1024)) MiB"
+  echo "measured: the idle server $machine uses $(($(on $machine xargs -a /run/launched.pid ps -o rss=) / 1024)) MiB"
 done
 for machine in s1 s2 s3; do
   holds_now "$machine stops cleanly, with or without a quorum" stop_engram $machine
