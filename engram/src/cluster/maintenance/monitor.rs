@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
+use super::replace::is_alive;
 use super::roster::Roster;
 use super::survey::Contact;
 use super::workspace;
@@ -93,8 +94,18 @@ async fn follow_peers(context: Arc<ServerContext>) -> Result<()> {
 
 async fn check_peers(local: &LocalServer, roster: &Roster) -> Result<()> {
     let others = roster.with_former().into_iter().filter(|it| it.id != local.state.server.id);
-    let mut calls: FuturesUnordered<_> = others.map(|it| Contact::make(local, it)).collect();
+    let calls = others.map(|server| async move {
+        // A server gets a new ID with each epoch, so a probe usually saves the TLS handshake.
+        if roster.contains(&server)
+            && timeout(LEADERLESS_INTERVAL, is_alive(&server)).await == Ok(true)
+        {
+            return None;
+        }
+        Some(Contact::make(local, server).await)
+    });
+    let mut calls: FuturesUnordered<_> = calls.collect();
     while let Some(contact) = calls.next().await {
+        let Some(contact) = contact else { continue };
         let is_later = contact.reply.as_ref().is_ok_and(|it| it.roster.supersedes(roster));
         if is_later && roster.contains(&contact.server) {
             save_phase(&local.folder, ServerPhase::Removed)?;

@@ -3,6 +3,8 @@
 //! Invariant: a recovery is rejected while the running servers could form a quorum, or while one of
 //! them has a newer log. It leaves no flag behind, so it takes effect once.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 
@@ -15,6 +17,10 @@ use crate::cluster::folder::{LocalServer, ServerFolder, ServerPhase};
 use crate::cluster::keys::Keyring;
 use crate::cluster::settings::ServerRecord;
 use crate::help;
+
+/// How long a recovery waits for a survivor that is still opening its data.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 pub(crate) struct RecoverCommand {
@@ -34,7 +40,7 @@ impl RecoverCommand {
             has_data,
             "{folder} has no copy of the data: use another server, or restore a backup"
         );
-        let (own, survey) = (&local.state.server, Survey::collect(&local).await?);
+        let (own, survey) = (&local.state.server, survey_survivors(&local).await?);
         if !resumes && survey.roster.voters == 1 && is_voter(&local, &survey) {
             drop(workspace);
             let step =
@@ -55,7 +61,7 @@ impl RecoverCommand {
         }
         if !self.confirm.yes {
             // The quorum may have come back while the user was reading the plan.
-            check(&local, &Survey::collect(&local).await?)?;
+            check(&local, &survey_survivors(&local).await?)?;
         }
         workspace.pause_server().await?;
         let (former, known_revision) = (survey.roster.with_former(), survey.roster.epoch.revision);
@@ -64,6 +70,18 @@ impl RecoverCommand {
             .await?;
         workspace.commit().await?;
         start_server(folder, resumes, self.foreground).await
+    }
+}
+
+async fn survey_survivors(local: &LocalServer) -> Result<Survey> {
+    let began = Instant::now();
+    loop {
+        let survey = Survey::collect(local).await?;
+        let is_complete = survey.voters().all(|it| !it.is_running || it.reply.is_ok());
+        if is_complete || began.elapsed() > OPENING_TIMEOUT {
+            return Ok(survey);
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 

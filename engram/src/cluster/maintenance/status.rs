@@ -13,7 +13,7 @@ use crate::cluster::folder::LocalServer;
 use crate::cluster::management::CONNECT_TIMEOUT;
 use crate::help;
 
-/// How many log entries a ready server may lag. *Source*: etcd's `maxGapBetweenApplyAndCommitIndex`.
+/// How many entries a ready server may lag. *Source*: etcd's `maxGapBetweenApplyAndCommitIndex`.
 const LAG_ENTRIES_MAX: u64 = 5000;
 const LEASE: &str =
     "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
