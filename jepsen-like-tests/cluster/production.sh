@@ -3,12 +3,17 @@
 # shellcheck source=jepsen-like-tests/packages/systemd.sh
 . "${root:?}/jepsen-like-tests/packages/systemd.sh"
 
+# A block ends when its output is closed. With a plain redirection, the machines would inherit bash's copy of that output.
+run_detached() (
+  exec &>>"$SANDBOX/hosts.log"
+  "$@"
+)
+
 add_hosts() {
   local host
   cp "${ENGRAM_DIST:?}"/*.deb "$(busybox_image)" .
   cp -r "$ENGRAM_CACHE/haproxy" repository
-  # A block ends when its output is closed, so the machines must not inherit it.
-  for host in server{1,2,3} worker{1,2} balancer; do add_debian "$host" &>>"$SANDBOX/hosts.log"; done
+  for host in server{1,2,3} worker{1,2} balancer; do run_detached add_debian "$host"; done
   echo "deb [trusted=yes] file:$PWD/repository ./" | on balancer tee /etc/apt/sources.list
   on balancer apt-get update
 }
@@ -19,6 +24,6 @@ switch_off() {
 }
 
 switch_on() {
-  boot_machine "$1"
-  start_systemd "$1"
-} &>>"$SANDBOX/hosts.log"
+  run_detached boot_machine "$1"
+  run_detached start_systemd "$1"
+}
