@@ -60,7 +60,14 @@ impl RestoreCommand {
             Keyring::load(&folder.0).ok().filter(|it| it.descends_from(&backup.keyring));
         let staged = workspace.stage(state, newer_keys.as_ref().unwrap_or(&backup.keyring))?;
         let server = &staged.state.server;
-        if !resumes {
+        if resumes {
+            let keeps_ports =
+                present.as_ref().is_some_and(|it| it.state.server.ports() == server.ports());
+            ensure!(
+                keeps_ports,
+                "stop the server before you restore it with another address or port"
+            );
+        } else {
             ServerPorts::open(server)?;
         }
         let roster = Roster::load(folder);
