@@ -115,6 +115,8 @@ pub(crate) const SUITES: &[Suite] = &[
     script("packages, cluster", 8, "jepsen-like-tests/packages/cluster.sh")
         .needs("root, node, node-package, debian-system")
         .in_release(),
+    script("packages, maintenance", 8, "jepsen-like-tests/packages/maintenance.sh")
+        .needs("root, node, node-package, debian-system"),
     script("packages, cgroup v2", 12, "jepsen-like-tests/packages/cgroup-v2.sh")
         .needs("root, node, node-package, containerd-2, qemu"),
     script("cargo install", 30, "jepsen-like-tests/packages/cargo-install.sh")
