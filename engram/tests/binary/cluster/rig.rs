@@ -148,9 +148,15 @@ impl TestServer {
         assert!(code != 0 && text.contains(message), "{line}: no {message:?} in:\n{text}");
     }
 
-    /// Runs `engram ctl LINE` as the store's administrator, and asserts that it succeeds.
+    /// Runs `engram ctl LINE` as the store's administrator, and asserts that it succeeds. It is
+    /// repeated during an election, which a loaded machine can cause at any time.
     pub(crate) async fn ctl(&self, line: &str) -> String {
-        let (code, text) = self.ctl_as("store-admin.pem", line).await;
+        let (mut code, mut text) = (0, String::new());
+        wait_until("a leader", async || {
+            (code, text) = self.ctl_as("store-admin.pem", line).await;
+            code == 0 || !(text.contains("E-CTL-014") || text.contains("request timed out"))
+        })
+        .await;
         assert_eq!(code, 0, "ctl {line}:\n{text}");
         text
     }
