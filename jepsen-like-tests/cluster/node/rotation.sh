@@ -29,6 +29,8 @@ rotate_with_a_slow_node() {
   holds "the rotation waits for the node" grep 'have not confirmed the current CAs: w' rotation.log
   holds_now "the new CAs sign nothing meanwhile" test "$(generation s1)" = 2
   on w sh -c 'kill -CONT "$(cat /run/launched.pid)"'
+  # nsenter stops itself when its child stops.
+  kill -CONT "$(pgrep --parent "${nodes[w]}")"
   wait $rotation || cat rotation.log
   holds_now "the CAs are rotated" grep 'is complete' rotation.log
 }
