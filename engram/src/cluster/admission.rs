@@ -4,6 +4,7 @@
 //! because the new server promotes itself once it runs; both calls can be repeated.
 
 use anyhow::{Context as _, Result, bail, ensure};
+use controllers::joining::ClusterApi;
 use futures::future::join_all;
 use jiff::Timestamp;
 use proto::etcdserverpb as pb;
@@ -125,6 +126,7 @@ async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPla
     token::verify(&store, &request.secret).await?;
     check_machine(context, request, received_s).or_else(|error| reject(error.to_string()))?;
     let (mut servers, members) = (store.servers().await?, store.members().await?);
+    check_worker_name(context, new, &servers).await?;
     let replaced = replace::take_replaced(context, request, &mut servers).await?;
     let is_voter = |it: &ServerRecord| find_member(&members, it).is_some_and(|it| !it.is_learner);
     let mut abandoned = Vec::new();
@@ -176,6 +178,27 @@ fn check_machine(context: &ServerContext, request: &JoinRequest, received_s: i64
         own.api_port
     );
     Ok(())
+}
+
+/// Rejects the name of a worker on another machine, which has a serving certificate for that name.
+async fn check_worker_name(
+    context: &ServerContext,
+    new: &ServerRecord,
+    servers: &[ServerRecord],
+) -> Result<()> {
+    if context.local.state.cluster.store_only {
+        return Ok(());
+    }
+    let api = ClusterApi::open(&context.local.folder.pki().admin_kubeconfig(), None).await?;
+    match api.node(&new.name).await?.and_then(|node| node.address) {
+        Some(address) if servers.iter().chain([new]).all(|it| it.address != address) => {
+            reject(format!(
+                "the name {:?} is taken by the worker at {address}: choose another --name",
+                new.name
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Describes the name or address that two servers share, and returns the flag that sets it.

@@ -15,11 +15,22 @@ async fn three_servers_serve_kubernetes_after_the_first_is_killed_and_after_a_fu
     let [first, second, third] = servers.each_ref().map(TestServer::kubectl);
     first.ok("create secret generic shared --from-literal=key=value").await;
     first.ok("delete storageclass folders").await;
+    let address = "addresses: [{type: InternalIP, address: 192.0.2.9}]";
+    let worker =
+        format!("apiVersion: v1\nkind: Node\nmetadata: {{name: w}}\nstatus: {{{address}}}");
+    assert_eq!(first.apply(&worker).await.0, 0);
+    let namesake = TestServer::new("w");
+    let join = format!("{} {}", servers[0].invite().await, namesake.flags());
+    namesake.fails(&join, "is taken by the worker at 192.0.2.9").await;
     servers[0].kill().await;
     let is_survivor = |text: &str| text.starts_with("s2_") || text.starts_with("s3_");
     second.until_matches(HOLDER, "a surviving leader", is_survivor).await;
     second.ok("create deployment web --image=demo").await;
     third.until("get pods", "Pending").await;
+    let servers_info =
+        "-n kube-public get configmap cluster-info -o jsonpath={.data.engram-servers}";
+    third.ok("-n kube-public delete configmap cluster-info").await;
+    third.until(servers_info, r#""name":"s1""#).await;
     servers[1].stop().await;
     servers[2].stop().await;
     servers.iter_mut().rev().for_each(|server| server.spawn("run"));
