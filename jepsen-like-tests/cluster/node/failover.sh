@@ -4,7 +4,7 @@
 . "$cluster/servers.sh"
 begin_suite "node failover" "$@"
 
-knows() { grep -F "$(address_of "$1"):" w/node/servers.json; }
+knows() { jq .servers w/node/servers.json | grep -F "$(address_of "$1"):"; }
 is_endpoint() { field endpointslice/kubernetes '.endpoints[*].addresses[0]' | grep -Fw "$(address_of "$1")"; }
 has_left() { is_endpoint "$current_server" && ! is_endpoint "$1"; }
 refuses() { prints "$1" on w timeout 60 engram node --data-dir w "${@:2}" && test ! -e w; }
