@@ -25,6 +25,7 @@ use super::context::{ServerContext, StartStage};
 use super::control_plane;
 use super::folder::{LocalServer, ServerFolder, ServerPhase};
 use super::keys::{encrypt_adopted_secrets, keep_renewed};
+use super::maintenance::monitor;
 use super::management::service;
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
@@ -124,7 +125,7 @@ fn start_tasks(context: &Arc<ServerContext>) {
     context.spawn(keep_renewed(context.local.clone()));
     context.spawn(encrypt_adopted_secrets(Arc::clone(context)));
     context.spawn(report_waiting(Arc::clone(context)));
-    super::maintenance::monitor::start(context);
+    monitor::start(context);
 }
 
 async fn report_waiting(context: Arc<ServerContext>) -> Result<()> {
@@ -178,6 +179,7 @@ impl Sidecar for ServerSidecar {
         if let Err(error) = update_record(&store, &local.state.server).await {
             tracing::warn!(%error, "cannot update the record of this server");
         }
+        monitor::save_first_roster(&self.context).await;
         self.context.stage.send_replace(StartStage::StoreReady);
         Ok(())
     }

@@ -9,7 +9,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
@@ -54,26 +54,39 @@ pub(crate) fn start(context: &Arc<ServerContext>) {
     context.spawn(follow_peers(Arc::clone(context)));
 }
 
+/// Saves the roster before the server is ready, so that `recover` works however soon it stops.
+pub(crate) async fn save_first_roster(context: &ServerContext) {
+    save_roster(context, &mut None).await;
+}
+
 /// Keeps the copy of the roster current, and stops the server when a command asks for a pause.
 async fn follow_folder(context: Arc<ServerContext>) -> Result<()> {
     let (folder, mut saved) = (&context.local.folder, None);
     while !workspace::is_pause_requested(folder) {
         // Before the member has had a quorum, its state may be older than the copy.
-        let member = context.member.get().filter(|_| context.has_reached(StartStage::StoreReady));
-        if let Some(Ok(roster)) = member.map(|member| Roster::read(member))
-            && saved.as_ref() != Some(&roster)
-        {
-            let (roster, folder) = (saved.insert(roster).clone(), folder.clone());
-            if let Err(error) = tokio::task::spawn_blocking(move || roster.save(&folder)).await? {
-                tracing::warn!(error = format!("{error:#}"), "cannot save the list of servers");
-                saved = None;
-                sleep(PEERS_INTERVAL).await;
-            }
+        if context.has_reached(StartStage::StoreReady) && !save_roster(&context, &mut saved).await {
+            sleep(PEERS_INTERVAL).await;
         }
         sleep(LOCAL_INTERVAL).await;
     }
     signals::mark_restarting();
     bail!(PauseRequested(folder.0.clone()))
+}
+
+/// Saves the member's roster unless it equals `saved`, and returns whether that succeeded.
+async fn save_roster(context: &ServerContext, saved: &mut Option<Roster>) -> bool {
+    let saving = async {
+        let roster = Roster::read(context.member.get().context("the member has not started")?)?;
+        if saved.as_ref() != Some(&roster) {
+            let (copy, folder) = (roster.clone(), context.local.folder.clone());
+            tokio::task::spawn_blocking(move || copy.save(&folder)).await??;
+            *saved = Some(roster);
+        }
+        anyhow::Ok(())
+    };
+    let Err(error) = saving.await else { return true };
+    tracing::warn!(error = format!("{error:#}"), "cannot save the list of servers");
+    false
 }
 
 async fn follow_peers(context: Arc<ServerContext>) -> Result<()> {

@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test]
 async fn removal_never_costs_the_quorum_and_works_for_the_leader_itself_and_dead_servers() {
-    let mut servers = start_store().await;
+    let mut servers = start_store::<3>().await;
     let status = wait_for_status(&servers[0], 0, 3).await;
     assert_eq!(status["failures_tolerated"], 1);
     assert_ne!(status["upgrade_next"].as_str().expect("a name"), status["store_leader"]);
@@ -25,7 +25,11 @@ async fn removal_never_costs_the_quorum_and_works_for_the_leader_itself_and_dead
     assert_eq!(last.count_members().await, (3, 0));
 
     // A removal that was killed after its first step has removed only the store member.
-    last.ctl(&format!("member remove {}", dead.name)).await;
+    let remove_member = format!("member remove {}", dead.name);
+    wait_until("the members to have been connected for long enough", async || {
+        last.ctl_as("store-admin.pem", &remove_member).await.0 == 0
+    })
+    .await;
     assert_status_shows(last, &[&format!("The removal of {} is unfinished", dead.name)]).await;
     last.ok(&format!("{remove_dead} --yes")).await;
     assert!(last.ok(&remove_dead).await.contains("already been removed"));

@@ -38,11 +38,12 @@ async fn assert_status_shows(server: &TestServer, texts: &[&str]) {
     }
 }
 
-/// Starts a store of three servers, and waits until each has saved the list of all three.
-async fn start_store() -> [TestServer; 3] {
+/// Starts a store of `N` servers, and waits until each has saved the list of all of them.
+async fn start_store<const N: usize>() -> [TestServer; N] {
     let servers = super::rig::start_cluster("--store-only").await;
-    let knows_all =
-        |it: &TestServer| it.read("cluster/store/roster.json").contains(r#""voters": 3"#);
+    let knows_all = |it: &TestServer| {
+        it.read("cluster/store/roster.json").contains(&format!(r#""voters": {N}"#))
+    };
     wait_until("the rosters", async || servers.iter().all(knows_all)).await;
     servers
 }

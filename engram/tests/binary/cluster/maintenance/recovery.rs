@@ -42,8 +42,7 @@ async fn recovery_restarts_a_running_survivor_and_stops_the_old_majority_when_it
 
 #[tokio::test]
 async fn recovery_names_the_survivor_with_the_newest_log_and_keeps_its_unflushed_writes() {
-    let [mut best, mut behind, mut third, mut fourth] =
-        crate::cluster::rig::start_cluster("--store-only").await;
+    let [mut best, mut behind, mut third, mut fourth] = start_store().await;
     behind.stop().await;
     wait_for_status(&best, 3, 3).await;
     best.ctl("put a 1").await;
@@ -59,4 +58,11 @@ async fn recovery_names_the_survivor_with_the_newest_log_and_keeps_its_unflushed
     // A server that has not run since the recovery also rejoins with one command.
     third.start(&best.invite().await).await;
     wait_for_status(&third, 0, 2).await;
+}
+
+#[tokio::test]
+async fn server_that_dies_as_soon_as_it_is_ready_can_recover_the_cluster() {
+    let [mut first, mut second] = crate::cluster::rig::start_cluster("--store-only").await;
+    tokio::join!(second.kill(), first.kill());
+    assert!(second.ok("recover --dry-run").await.contains("Make s2 the only server"));
 }
