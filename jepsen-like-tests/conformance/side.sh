@@ -24,11 +24,8 @@ start_on_first_node() {
 
 # The tests connect to the servers in turn, as through a load balancer. Every server's certificate has the address 10.96.0.1.
 start_on_servers() {
-  # The servers share their cores with the tests' pods, which can stall them for seconds.
-  local timers=(--store-arg={heartbeat-interval=500,election-timeout=5000}
-    --controllers-arg=leader-elect-{lease-duration=60s,renew-deadline=50s,retry-period=5s})
-  init_server server1 "${timers[@]}"
-  for ((number = 2; number <= server_count; number++)); do join_server "server$number" "${timers[@]}"; done
+  init_server server1
+  for ((number = 2; number <= server_count; number++)); do join_server "server$number"; done
   for ((number = 1; number <= node_count; number++)); do
     join_worker "node$number"
     serve_images "node$number"
