@@ -71,10 +71,12 @@ start_engram() {
   await_node "$1"
 }
 
+# signal_engram MACHINE SIGNAL
+signal_engram() { on "$1" xargs -a /run/launched.pid kill -s "$2"; }
+
 # stop_engram MACHINE [SIGNAL]: sends SIGTERM by default, and fails unless the process exits with 0.
 stop_engram() {
-  # shellcheck disable=SC2016 # The shell on the machine reads the file.
-  on "$1" sh -c 'kill -s "$0" "$(cat /run/launched.pid)"' "${2:-TERM}"
+  signal_engram "$1" "${2:-TERM}"
   wait "${nodes[$1]}"
 }
 

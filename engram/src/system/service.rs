@@ -43,11 +43,6 @@ impl Unit {
             && resolve(data_dir) == resolve(Path::new(self.data_dir))
     }
 
-    /// Returns whether the unit runs, is starting, or is about to be restarted.
-    pub(crate) async fn is_active(self) -> bool {
-        self.read_property("ActiveState").await.is_ok_and(|it| it != "inactive" && it != "failed")
-    }
-
     /// Returns whether the unit has a main process at this moment.
     pub(crate) async fn has_process(self) -> bool {
         self.read_property("MainPID").await.is_ok_and(|pid| pid != "0")

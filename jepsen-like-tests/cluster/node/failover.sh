@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # A worker and its pods reach whichever server is alive, and the worker follows added and removed servers.
 . "$(dirname "$0")/pods.sh"
+# shellcheck source=jepsen-like-tests/cluster/servers.sh
 . "$cluster/servers.sh"
 begin_suite "node failover" "$@"
 

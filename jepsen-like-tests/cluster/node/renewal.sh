@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Nodes renew certificates that last two minutes, follow a new CA, and recover from an expired certificate.
 . "$(dirname "$0")/pods.sh"
+# shellcheck source=jepsen-like-tests/cluster/servers.sh
 . "$cluster/servers.sh"
 begin_suite "node certificates" "$@"
 
@@ -37,10 +38,10 @@ check_rotation() {
 
 # The server's node misses its renewal because it is frozen, and the worker because the server is.
 check_expiry() {
-  on s sh -c 'kill -STOP "$(cat /run/launched.pid)"'
+  signal_engram s STOP
   holds "a running worker reports that it needs a token" grep 'expired at.*needs a new join token' w.log
   soon has_expired "$(client_file s)"
-  on s sh -c 'kill -CONT "$(cat /run/launched.pid)"'
+  signal_engram s CONT
   holds "a server's node gets a new certificate by itself" fails has_expired "$(client_file s)"
   stop_engram w
   holds_now "a starting worker reports that it needs a token" prints 'needs a new join token' on w timeout 60 engram node --data-dir w

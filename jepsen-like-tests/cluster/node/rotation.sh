@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Three servers and a worker rotate all their keys, while a client that knows only the first CA keeps sending requests.
 . "$(dirname "$0")/pods.sh"
+# shellcheck source=jepsen-like-tests/cluster/servers.sh
 . "$cluster/servers.sh"
 begin_suite "key rotation" "$@"
 
@@ -23,12 +24,12 @@ send_requests() {
 # A node that does not confirm the new CAs must hold the rotation back, because the next stage would lock it out.
 rotate_with_a_slow_node() {
   local rotation
-  on w sh -c 'kill -STOP "$(cat /run/launched.pid)"'
+  signal_engram w STOP
   cluster_on s2 rotate ca --yes >rotation.log 2>&1 &
   rotation=$!
   holds "the rotation waits for the node" grep 'have not confirmed the current CAs: w' rotation.log
   holds_now "the new CAs sign nothing meanwhile" test "$(generation s1)" = 2
-  on w sh -c 'kill -CONT "$(cat /run/launched.pid)"'
+  signal_engram w CONT
   # nsenter stops itself when its child stops.
   kill -CONT "$(pgrep --parent "${nodes[w]}")"
   wait $rotation || cat rotation.log
