@@ -132,3 +132,29 @@ async fn the_latest_change_of_a_manifest_on_any_server_wins() {
     wait_for_pass(&first).await;
     assert_eq!(read_data(&first, "shared").await, r#"{"from":"first"}"#);
 }
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn secrets_lose_removed_keys_and_aggregated_roles_keep_their_rules() {
+    let [server] = start_cluster("").await;
+    let kubectl = server.kubectl();
+    let secret = |texts: &str| {
+        format!("apiVersion: v1\nkind: Secret\nmetadata: {{name: s}}\nstringData: {{{texts}}}")
+    };
+    let labels = json!({"rbac.authorization.k8s.io/aggregate-to-view": "true"});
+    let role = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "rules": [],
+        "metadata": {"name": "sum"},
+        "aggregationRule": {"clusterRoleSelectors": [{"matchLabels": labels}]},
+    });
+    write(&server, "role.json", role.to_string());
+    write(&server, "secret.yaml", secret("a: one, old: two"));
+    wait_for_pass(&server).await;
+    kubectl.until("get clusterrole sum -o yaml", "configmaps").await;
+    let read_version = "get clusterrole sum -o jsonpath={.metadata.resourceVersion}";
+    let version = kubectl.ok(read_version).await;
+    write(&server, "secret.yaml", secret("a: one"));
+    wait_for_pass(&server).await;
+    let data = kubectl.ok("get secret s -o jsonpath={.data}").await;
+    assert_eq!((&*data, kubectl.ok(read_version).await), (r#"{"a":"b25l"}"#, version));
+}

@@ -3,7 +3,8 @@
 use std::fmt;
 
 use credentials::digest::sha256_hex;
-use serde_json::Value;
+use k8s_openapi::ByteString;
+use serde_json::{Map, Value, json};
 
 /// The metadata that `kubectl get` prints, but that belongs to one stored object.
 const SERVER_METADATA: [&str; 6] =
@@ -71,6 +72,16 @@ impl Manifest {
         if let Some(metadata) = object["metadata"].as_object_mut() {
             metadata.retain(|field, _| !SERVER_METADATA.contains(&field.as_str()));
         }
+        match (api_version.as_str(), kind.as_str(), object.as_object_mut()) {
+            ("v1", "Secret", Some(fields)) => move_string_data(fields),
+            // A controller fills in the rules, and each repair would clear them.
+            ("rbac.authorization.k8s.io/v1", "ClusterRole", Some(fields))
+                if fields.get("aggregationRule").is_some_and(Value::is_object) =>
+            {
+                drop(fields.remove("rules"))
+            }
+            _ => {}
+        }
         object.sort_all_objects();
         let digest = sha256_hex(object.to_string().as_bytes());
         Ok(Self { api_version, kind, namespace, name, object, digest })
@@ -96,6 +107,25 @@ impl Manifest {
             _ => 2,
         }
     }
+}
+
+/// Moves a Secret's `stringData` to `data`, because server-side apply never removes a key that was
+/// set through `stringData`. Invalid values stay, for the API server to reject.
+fn move_string_data(secret: &mut Map<String, Value>) {
+    let encode = |(key, value): (&String, &Value)| {
+        Some((key.clone(), json!(ByteString(value.as_str()?.into()))))
+    };
+    let texts = secret.get("stringData").and_then(Value::as_object);
+    let Some(encoded) = texts.and_then(|it| it.iter().map(encode).collect::<Option<Map<_, _>>>())
+    else {
+        return;
+    };
+    match secret.entry("data").or_insert(Value::Null) {
+        Value::Object(data) => data.extend(encoded),
+        data @ Value::Null => *data = encoded.into(),
+        _ => return,
+    }
+    secret.remove("stringData");
 }
 
 impl fmt::Display for Manifest {
