@@ -49,6 +49,7 @@ check_ufw() {
   ufw disable >ufw.log 2>&1
 }
 
+# load_nftables LAST-INPUT-RULES
 load_nftables() {
   nft --file - <<RULES
 flush ruleset
@@ -58,6 +59,7 @@ table inet filter {
     iif lo accept
     ct state established,related accept
     iifname lan tcp dport { 6443, 10250 } accept
+    $1
   }
   chain forward {
     type filter hook forward priority filter; policy accept;
@@ -68,10 +70,13 @@ RULES
 }
 
 check_nftables() {
-  load_nftables
+  local last
+  load_nftables ''
   check_firewall "nftables with a drop policy"
-  load_nftables
-  check_firewall "nftables after a reload"
+  for last in 'meta l4proto udp reject; ip protocol tcp reject' 'pkttype host limit rate 500/second reject' 'ct state new,invalid drop'; do
+    load_nftables "$last"
+    check_firewall "nftables after a reload that ends with $last"
+  done
   nft delete table inet filter
   # Only the process that created this table can change it, and the table ends with that process.
   exec 8> >(nft --interactive >/dev/null)

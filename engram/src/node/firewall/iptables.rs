@@ -154,7 +154,8 @@ fn general_target(rule: &str) -> Option<&str> {
             "-j" | "-g" => return words.next(),
             "--state" | "--ctstate" if words.next()?.contains("NEW") => {}
             "-p" if matches!(words.next()?, "tcp" | "udp") => {}
-            "-m" | "--comment" => {}
+            "--pkt-type" if words.next()? == "unicast" => {}
+            "-m" | "--comment" | "--limit" | "--limit-burst" => {}
             word if word.starts_with(['-', '!']) => return None,
             _ => {}
         }

@@ -151,10 +151,10 @@ struct ListedRule {
 }
 
 impl ListedRule {
-    /// Returns the first statement that affects a packet, with its argument.
+    /// Returns the first verdict or specific condition, with its argument.
     fn first_statement(&self) -> Option<(&str, &Value)> {
         let mut statements = self.expr.iter().flatten().map(|(name, it)| (name.as_str(), it));
-        statements.find(|(name, _)| !matches!(*name, "counter" | "log"))
+        statements.find(|(name, argument)| !is_general(name, argument))
     }
 
     fn rejects_all(&self) -> bool {
@@ -164,6 +164,24 @@ impl ListedRule {
     /// Returns the chain to which the rule sends all packets.
     fn target(&self) -> Option<&str> {
         self.first_statement()?.1.get("target")?.as_str()
+    }
+}
+
+/// Returns whether new connections pass a statement, whatever their addresses and ports.
+fn is_general(statement: &str, argument: &Value) -> bool {
+    let text = |path: &str| argument.pointer(path).and_then(Value::as_str);
+    let values = argument.get("right").map(Value::to_string).unwrap_or_default();
+    let includes = |value: &str| values.contains(&format!("\"{value}\""));
+    let field =
+        ["/left/meta/key", "/left/ct/key", "/left/payload/field"].into_iter().find_map(text);
+    match (statement, field.filter(|_| text("/op") != Some("!="))) {
+        ("counter" | "log", _) => true,
+        // `limit rate over` applies only to a flood.
+        ("limit", _) => argument.get("inv").is_none(),
+        ("match", Some("l4proto" | "protocol" | "nexthdr")) => includes("tcp") || includes("udp"),
+        ("match", Some("pkttype")) => includes("host"),
+        ("match", Some("state")) => includes("new"),
+        _ => false,
     }
 }
 
