@@ -33,10 +33,10 @@ deb_units() {
 }
 
 # A server runs as root, with the restrictions of the other services. It may read a configuration file in a home directory, listen
-# on port 443, and use files that it has adopted from the user engram.
+# on port 443, add routes to pods, and use files that it has adopted from the user engram.
 print_cluster_restrictions() {
   echo 'ReadWritePaths=/var/lib/engram'
-  echo 'CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_FOWNER CAP_NET_BIND_SERVICE'
+  echo 'CapabilityBoundingSet=CAP_DAC_OVERRIDE CAP_FOWNER CAP_NET_ADMIN CAP_NET_BIND_SERVICE'
   sed '1,/^CapabilityBoundingSet=/d; s/^ProtectHome=.*/ProtectHome=read-only/' build/package/units/service.conf
 }
 

@@ -59,6 +59,11 @@ impl ServerRoutes {
             tokio::time::sleep(PASS_INTERVAL).await;
             if let Err(error) = self.update().await {
                 tracing::warn!(error = format!("{error:#}"), "this server cannot reach pods");
+                if let Some(name) = self.watch.nodes().into_iter().map(|node| node.name).min() {
+                    let message =
+                        format!("the server at {} has no routes to pods: {error:#}", self.address);
+                    self.watch.warn(&name, "ServerCannotReachPods", message);
+                }
             }
         }
     }
@@ -90,6 +95,6 @@ impl ServerRoutes {
             return Ok(());
         }
         let routed = tables::set_routes(MARK, tables::routes_to_pods(&routes)).await;
-        routed.context("cannot add routes, for which the server must run as root")
+        routed.context("cannot add routes, for which the server needs CAP_NET_ADMIN")
     }
 }
