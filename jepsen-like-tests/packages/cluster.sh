@@ -82,10 +82,11 @@ check_failed_restart() {
 check_driver_change() {
   local pod
   on worker sh -c 'systemctl start engram-node && systemctl stop engram-node'
-  engram_on worker node --join $url --token "$(engram_on first cluster token node)" --kubelet-arg=--cgroup-driver=cgroupfs >/dev/null
+  holds_now "a repeated join rejects a wrong URL" prints 'cannot connect' engram_on worker node --join "${url%3}4"
+  engram_on worker node --join $url --kubelet-arg=--cgroup-driver=cgroupfs >/dev/null
   soon serves worker
   pod=$(pod_process worker)
-  holds_now "a repeated join can select another cgroup driver" on worker grep :/kubepods/ "/proc/$pod/cgroup"
+  holds_now "a repeated join needs no token, and can select another cgroup driver" on worker grep :/kubepods/ "/proc/$pod/cgroup"
   on worker sh -c ': >/etc/engram/node.env && systemctl restart engram-node'
   holds "a node keeps the driver of running pods" prints '"cgroupDriver":"cgroupfs"' kubectl get --raw /api/v1/nodes/worker/proxy/configz
 }
@@ -96,6 +97,8 @@ check_second_server() {
   holds_now "a server joins, and the command exits" \
     prints 'ready in' engram_on second cluster join $url --token "$(engram_on first cluster token server)"
   holds_now "without the node package, its system calls are filtered" prints 'Seccomp:.2' process_status second
+  holds "it reaches the pods, as webhooks require" \
+    is worker kubectl --server "https://$(address_of second):6443" --request-timeout=5s get --raw /api/v1/namespaces/default/pods/worker/proxy/hostname
   on first systemctl stop engram-cluster
   holds_now "a stop ends the pods" fails pod_process first
   holds_now "an upgrade ends without a quorum" prints 'not ready yet' on second timeout 300 apt-get install -y ./next/engram.deb

@@ -3,7 +3,7 @@
 //! Invariants: nothing is changed before all checks have passed; the quorum is not affected,
 //! because the new server promotes itself once it runs; both calls can be repeated.
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use controllers::joining::ClusterApi;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -86,9 +86,12 @@ pub(crate) async fn add(context: &ServerContext, request: &JoinRequest) -> Resul
         store.delete(&server_key(&old.name)).await?;
     }
     let member_id = add_learner(&store, server, plan.is_recorded).await?;
-    if !plan.is_recorded && !store.put_if(&server_key(&server.name), server, 0).await? {
-        store.remove_member(member_id).await?;
-        bail!("another machine is joining with the name {:?}", server.name);
+    if !plan.is_recorded {
+        let written = store.put_if(&server_key(&server.name), server, 0).await;
+        if !matches!(written, Ok(true)) {
+            store.remove_member(member_id).await?;
+        }
+        ensure!(written?, "another machine is joining with the name {:?}", server.name);
     }
     tracing::info!(name = server.name, address = %server.address, "a server is joining");
     // Order: the keyring is read after the record is written, so a rotation misses no server.
@@ -125,6 +128,12 @@ async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPla
     let (store, new) = (context.store()?, &request.server);
     token::verify(&store, &request.secret).await?;
     check_machine(context, request, received_s).or_else(|error| reject(error.to_string()))?;
+    if let Some(raised) = context.member.get().and_then(|it| it.reader().alarms().pop()) {
+        return reject(format!(
+            "the store rejects writes because of the alarm {}: see `engram ctl doctor` on a server",
+            raised.alarm().as_str_name()
+        ));
+    }
     let (mut servers, members) = (store.servers().await?, store.members().await?);
     check_worker_name(context, new, &servers).await?;
     let replaced = replace::take_replaced(context, request, &mut servers).await?;

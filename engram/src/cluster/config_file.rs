@@ -142,6 +142,8 @@ fn parse(values: &FlagValues) -> Result<SettingFlags> {
     let (command, mut args) = (SettingFlags::command(), vec![String::new()]);
     for (name, values) in values {
         let Some(arg) = command.get_arguments().find(|arg| arg.get_long() == Some(name)) else {
+            let is_argument = matches!(name.as_str(), "data-dir" | "server" | "token");
+            ensure!(!is_argument, "{name:?} is not a setting; pass it on the command line");
             let names = command.get_arguments().filter_map(|arg| arg.get_long());
             match nearest(&name.to_lowercase(), names) {
                 Some(near) => bail!("{name:?} is not a setting; did you mean {near}?"),

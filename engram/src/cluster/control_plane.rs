@@ -31,7 +31,7 @@ use crate::apiserver::ApiServerSetup;
 use crate::controllers::health::ControllersCheck;
 use crate::dev::create_storage_class;
 use crate::help;
-use crate::node::{Enrolment, NodeHost, NodeTask};
+use crate::node::{Enrolment, HostFlags, NodeHost, NodeTask, stop_leftover_pods};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long requests may delay the shutdown. Without a quorum, they would never finish.
@@ -64,14 +64,15 @@ pub(crate) async fn run(
     let stop = CancellationToken::new();
     let campaign = super::campaign::run(client.clone(), manager.options, stop.clone());
     let campaign = tokio::spawn(campaign);
-    start_admitting_nodes(&context, node.as_deref());
+    start_admitting_nodes(&context, node.as_ref().and_then(HostFlags::own_node));
     let routing = node.is_none().then(|| start_routing(&context, &client)).flatten();
     let mut node_task = None;
     let running = async {
         prepare_cluster(&context, &client).await;
         context.spawn(manifests::follow(Arc::clone(&context)));
-        if let Some(host) = &node {
-            start_node(&context, host, &mut node_task).await;
+        match &node {
+            Some(flags) => start_node(&context, flags, &mut node_task).await,
+            None => stop_leftover_pods(&context.local.folder.0, HostFlags::default()).await,
         }
         let _ = ready.send(());
     };
@@ -143,7 +144,7 @@ async fn create_defaults(context: &ServerContext) -> Result<()> {
 }
 
 /// Admits nodes in the background until the server stops. `own` is the server's own node.
-fn start_admitting_nodes(context: &Arc<ServerContext>, own: Option<&NodeHost>) {
+fn start_admitting_nodes(context: &Arc<ServerContext>, own: Option<OwnNode>) {
     let reader = Arc::clone(context);
     let source = Arc::new(move || {
         let state = read_state(Arc::clone(&reader));
@@ -152,7 +153,7 @@ fn start_admitting_nodes(context: &Arc<ServerContext>, own: Option<&NodeHost>) {
     let admitting = admit_nodes(
         context.local.folder.pki().admin_kubeconfig(),
         context.local.state.cluster.pod_ranges.clone(),
-        own.map(|host| OwnNode { name: host.name.clone(), address: host.address.into() }),
+        own,
         source,
         context.shutdown.clone(),
     );
@@ -173,11 +174,16 @@ async fn read_state(context: Arc<ServerContext>) -> Result<ControlPlaneState> {
 }
 
 /// Starts the node until it succeeds. `task` holds the latest attempt, for the caller to stop.
-async fn start_node(context: &ServerContext, host: &Arc<NodeHost>, task: &mut Option<NodeTask>) {
+async fn start_node(context: &ServerContext, flags: &HostFlags, task: &mut Option<NodeTask>) {
+    let folder = &context.local.folder;
     loop {
-        let kubeconfig = context.local.folder.pki().admin_kubeconfig();
-        let node = NodeTask::start(Arc::clone(host), Enrolment::Server(kubeconfig));
-        let Err(error) = task.insert(node).ready().await else { return };
+        let attempt = async {
+            let (path, flags) = (folder.0.clone(), flags.clone());
+            let host = tokio::task::spawn_blocking(move || NodeHost::claim(&path, flags)).await??;
+            let enrolment = Enrolment::Server(folder.pki().admin_kubeconfig());
+            task.insert(NodeTask::start(Arc::new(host), enrolment)).ready().await
+        };
+        let Err(error) = attempt.await else { return };
         help::print_error(&format!("the server runs, but its node must start again: {error:#}"));
         sleep(PROGRESS_INTERVAL).await;
     }

@@ -22,7 +22,8 @@ use super::config_file::GivenSettings;
 use super::confirm::ConfirmFlags;
 use super::flags::{SetupFlags, parse_server_name};
 use super::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
-use super::maintenance::{replace, workspace};
+use super::maintenance::replace::{self, Membership};
+use super::maintenance::workspace;
 use super::management::{CallError, client};
 use super::probe::ServerPorts;
 use super::settings::ServerRecord;
@@ -58,9 +59,14 @@ impl JoinCommand {
         let given = GivenSettings::new(&self.setup, matches)?;
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
         let existing = launch.find_existing(&given)?;
-        if let Some(local) = existing.clone()
-            && !(self.token.is_some() && replace::is_left_behind(&local, &self.server).await)
-        {
+        let token = self.token.as_deref().map(str::parse::<ServerToken>).transpose()?;
+        let membership = match (&existing, &token) {
+            (Some(local), Some(token)) => {
+                replace::find_membership(local, &self.server, token).await
+            }
+            _ => Membership::Member,
+        };
+        if let (Some(local), Membership::Member) = (existing.clone(), membership) {
             ensure!(
                 !local.state.join_peer_urls.is_empty(),
                 "{folder} holds the first server of a cluster: start it with `engram cluster run`, \
@@ -68,13 +74,18 @@ impl JoinCommand {
             );
             return launch.start_existing(local, self.confirm).await;
         }
-        let token = self.token.context("--token is required: see `engram cluster token server`")?;
+        let token = token.context("--token is required: see `engram cluster token server`")?;
         let (server, given) = match existing {
             Some(old) => (given.read()?.new_server_after(&old.state.server)?, old.state.given),
             None => (given.read()?.new_server()?, given),
         };
-        let joiner =
-            Joiner { address: self.server, token: token.parse()?, server, replace: self.replace };
+        let joiner = Joiner {
+            address: self.server,
+            token,
+            server,
+            replace: self.replace,
+            has_foreign_data: membership == Membership::Foreign,
+        };
         let ports = ServerPorts::open(&joiner.server)?;
         let joined = tokio::select! {
             joined = joiner.join(&launch, &folder, given, self.confirm) => joined,
@@ -93,6 +104,7 @@ struct Joiner {
     token: ServerToken,
     server: ServerRecord,
     replace: Option<String>,
+    has_foreign_data: bool,
 }
 
 impl Joiner {
@@ -106,8 +118,12 @@ impl Joiner {
     ) -> Result<Option<LocalServer>> {
         let offer: JoinOffer = self.call(CHECK_CALL).await?;
         try_join_all(offer.voters.iter().map(check_reachable)).await?;
-        let plan = replace::describe_join(offer.replaced.as_ref(), &self.server);
-        if (offer.replaced.is_some() || confirm.dry_run) && !confirm.confirm(&plan)? {
+        let mut plan = Vec::from_iter(self.has_foreign_data.then(|| {
+            format!("Set aside the server in {folder}, which belongs to another cluster or CA.")
+        }));
+        plan.extend(replace::describe_join(offer.replaced.as_ref(), &self.server));
+        let shows_plan = offer.replaced.is_some() || self.has_foreign_data || confirm.dry_run;
+        if shows_plan && !confirm.confirm(&plan)? {
             return Ok(None);
         }
         workspace::set_aside(folder)?;

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,11 +14,12 @@ use super::folder::{LocalServer, ServerPhase, ServerState};
 use super::keys::write_pki;
 use crate::apiserver::ApiServerSetup;
 use crate::controllers::{CalledAs, ControllersSetup};
-use crate::node::NodeHost;
 use crate::node::ranges::RangeList;
+use crate::node::{HostFlags, NodeHost};
 
 /// The flags that a user cannot pass to a part, in addition to those that the server sets.
-const FORBIDDEN: [&str; 11] = [
+const FORBIDDEN: [&str; 14] = [
+    "client-cert-allowed-hostname",
     "config-file",
     "discovery-endpoints",
     "discovery-srv",
@@ -29,6 +29,8 @@ const FORBIDDEN: [&str; 11] = [
     "leader-elect",
     "listen-client-http-urls",
     "master",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
     "sim-nodes",
     "wal-dir",
 ];
@@ -44,22 +46,13 @@ pub(crate) struct ServerParts {
 pub(crate) struct KubernetesParts {
     pub(crate) apiserver: ApiServerSetup,
     pub(crate) controllers: ControllersSetup,
-    pub(crate) node: Option<Arc<NodeHost>>,
+    pub(crate) node: Option<HostFlags>,
 }
 
 impl ServerParts {
     /// Reads the settings into `local`, brings the certificates up to date, and configures the
     /// parts. Nothing is started.
     pub(crate) fn read(local: &mut LocalServer) -> Result<Self> {
-        Self::configure(local, true)
-    }
-
-    /// Does the same as [`Self::read`], but leaves this machine's node to a running server.
-    pub(crate) fn check(local: &mut LocalServer) -> Result<()> {
-        Self::configure(local, false).map(drop)
-    }
-
-    fn configure(local: &mut LocalServer, claims_node: bool) -> Result<Self> {
         let state = &mut local.state;
         let flags = state.given.read_for(&state.server)?;
         flags.check(&state.server, &state.cluster)?;
@@ -75,10 +68,14 @@ impl ServerParts {
         let apiserver = read_apiserver(local, &flags.apiserver_arg).context("--apiserver-arg")?;
         let controllers =
             read_controllers(local, &flags.controllers_arg).context("--controllers-arg")?;
-        let node = (flags.node && claims_node)
-            .then(|| NodeHost::claim(&local.folder.0, flags.host).map(Arc::new));
-        let node = node.transpose()?;
+        let node = flags.node.then_some(flags.host);
         Ok(Self { store, kubernetes: Some(KubernetesParts { apiserver, controllers, node }) })
+    }
+
+    /// Does the same as [`Self::read`], and checks that this machine can run the server's node.
+    pub(crate) fn check_with_node(local: &mut LocalServer) -> Result<()> {
+        let node = Self::read(local)?.kubernetes.and_then(|parts| parts.node);
+        node.map_or(Ok(()), |flags| NodeHost::claim(&local.folder.0, flags).map(drop))
     }
 }
 

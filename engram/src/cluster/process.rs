@@ -30,6 +30,7 @@ use super::management::service;
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
+use crate::node::stop_leftover_pods;
 use crate::server::wiring::{MemberProcess, Sidecar};
 use crate::system::file_limit;
 use crate::{help, logging};
@@ -99,6 +100,7 @@ pub(crate) async fn run(
     let limit = limit.unwrap_or(MANAGEMENT_CONNECTIONS_MAX).min(share);
     let connections = service::start(Arc::clone(&context), listener, tls, limit);
     start_tasks(&context);
+    let node = parts.kubernetes.as_ref().and_then(|it| it.node.clone());
     let sidecar = ServerSidecar {
         context: Arc::clone(&context),
         runtime: Handle::current(),
@@ -114,7 +116,12 @@ pub(crate) async fn run(
         ..MemberProcess::default()
     };
     let result = tokio::task::spawn_blocking(move || process.run(config)).await?;
-    if context.member.get().is_some_and(|it| it.consensus().removed().now_or_never().is_some()) {
+    let is_removed =
+        context.member.get().is_some_and(|it| it.consensus().removed().now_or_never().is_some());
+    if is_removed || result.as_ref().err().is_none_or(anyhow::Error::is::<NeedsOperator>) {
+        stop_leftover_pods(&context.local.folder.0, node.unwrap_or_default()).await;
+    }
+    if is_removed {
         return check_phase(&save_phase(&context.local.folder, ServerPhase::Removed)?);
     }
     result
@@ -179,7 +186,8 @@ impl Sidecar for ServerSidecar {
         if let Err(error) = update_record(&store, &local.state.server).await {
             tracing::warn!(%error, "cannot update the record of this server");
         }
-        monitor::save_first_roster(&self.context).await;
+        // `recover` needs the roster, however soon the server stops.
+        monitor::save_roster(&self.context).await;
         self.context.stage.send_replace(StartStage::StoreReady);
         Ok(())
     }

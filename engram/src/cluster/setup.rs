@@ -103,14 +103,14 @@ impl ServerLaunch {
         let mut local = LocalServer { folder: self.folder.clone(), state };
         local.save()?;
         keyring.save(&self.folder.0)?;
-        ServerParts::read(&mut local)?;
+        ServerParts::check_with_node(&mut local)?;
         Ok(local)
     }
 
     /// Starts the server of a repeated `init` or `join`, unless that is a dry run.
     pub(crate) async fn start_existing(
         self,
-        local: LocalServer,
+        mut local: LocalServer,
         confirm: ConfirmFlags,
     ) -> Result<()> {
         if confirm.dry_run {
@@ -118,6 +118,7 @@ impl ServerLaunch {
                 .confirm(&[format!("Start the server that is in {}.", self.folder)])
                 .map(drop);
         }
+        ServerParts::check_with_node(&mut local)?;
         self.start(local).await
     }
 

@@ -9,13 +9,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use controllers::joining::{ClusterAdmin, JoinToken};
 use credentials::digest::sha256_hex;
-use credentials::pem;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::flags::parse_lifetime;
 use super::folder::LocalServer;
-use super::keys::{CaName, Keyring};
+use super::keys::Keyring;
 use super::management::reject;
 use super::records::StoreClient;
 use crate::help;
@@ -90,9 +89,8 @@ pub(crate) async fn create(local: &LocalServer, role: TokenRole, ttl: Duration) 
         admin.prepare().await?;
         return Ok(admin.invite(ttl).await?.to_string());
     }
-    let cas =
-        pem::certificates(Keyring::load(&local.folder.0)?.ca_bundle(CaName::Peer).as_bytes())?;
-    let ca_digest = sha256_hex(cas.first().context("the keyring has no peer CA")?);
+    let digests = Keyring::load(&local.folder.0)?.peer_ca_digests()?;
+    let ca_digest = digests.first().context("the keyring has no peer CA")?;
     let (secret, ttl_s) =
         (format!("{:032x}", rand::random::<u128>()), i64::try_from(ttl.as_secs())?);
     let record = TokenRecord { expires_at_s: Timestamp::now().as_second() + ttl_s };

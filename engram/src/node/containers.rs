@@ -127,9 +127,8 @@ pub(super) async fn stop_all() -> Result<()> {
             if table.lines().count() <= 1 {
                 return Ok(());
             }
-            for row in table.lines().filter(|row| !row.contains("STOPPED")) {
-                let pid = row.split_whitespace().nth(1).and_then(|pid| pid.parse::<u32>().ok());
-                if let Some(pid) = pid.filter(|pid| !signalled.contains(pid)) {
+            for pid in list_running(&table) {
+                if !signalled.contains(&pid) {
                     send_signal(pid, signal);
                     signalled.push(pid);
                 }
@@ -138,4 +137,16 @@ pub(super) async fn stop_all() -> Result<()> {
         }
     }
     bail!("some containers did not stop")
+}
+
+/// Asks the running containers to exit, after which the kubelet creates their pods again.
+pub(super) async fn restart_all() -> Result<()> {
+    list_running(&ctr(&["tasks", "list"]).await?).for_each(|pid| send_signal(pid, Signal::TERM));
+    Ok(())
+}
+
+/// Returns the process IDs in the output of `ctr tasks list`.
+fn list_running(table: &str) -> impl Iterator<Item = u32> {
+    let rows = table.lines().filter(|row| !row.contains("STOPPED"));
+    rows.filter_map(|row| row.split_whitespace().nth(1)?.parse().ok())
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use controllers::joining::KubeletCertificate::Client;
 use controllers::joining::{
     self, ClusterAdmin, ClusterApi, ClusterEndpoint, JOIN_KEY_ANNOTATION, JoinError, JoinToken,
@@ -191,6 +191,9 @@ async fn discover(
 ) -> Result<(ClusterEndpoint, ClusterApi)> {
     let endpoint = joining::discover(server, token).await.with_context(|| match fault {
         Some(fault) => format!("{fault}; this attempt to join {server} failed"),
+        None if server.parse::<hyper::Uri>().is_ok_and(|url| url.port().is_none()) => {
+            format!("cannot join {server} on port 443 (servers use 6443 by default)")
+        }
         None => format!("cannot join {server}"),
     })?;
     let api = ClusterApi::new(&endpoint.kubeconfig(&json!({"token": token.bearer()}))).await?;
@@ -250,6 +253,11 @@ async fn check_joining_name(api: &ClusterApi, own: Identity<'_>, has_joined: boo
         bail!("the token has expired, or the API server lacks --enable-bootstrap-token-auth");
     }
     let node = node?;
+    ensure!(
+        !joining::is_reserved_name(own.0),
+        "the API servers use the name {:?}: choose another --node-name",
+        own.0
+    );
     for server in api.cluster_info().await?.into_iter().flat_map(|it| it.0.servers) {
         if server.address.ip() == own.1 {
             bail!("this machine is the server {:?}: start that server with --node", server.name);
@@ -288,8 +296,12 @@ async fn check_name(
     if let Err(error) = api.warn(name, "NodeNameTaken", &event).await {
         tracing::warn!(%error, "cannot record an event");
     }
+    let advice = match has_joined {
+        true => "if this machine has only changed its address, wait until the Node is not ready",
+        false => "choose another --node-name",
+    };
     bail!(
-        "another machine is the node {name:?} already: choose another --node-name, or run \
+        "another machine is the node {name:?} already: {advice}, or run \
          `kubectl delete node {name}` if that machine is gone"
     )
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser, Subcommand};
+use controllers::joining::OwnNode;
 use go_text::duration;
 
 use super::programs;
@@ -91,6 +92,24 @@ pub(crate) struct HostFlags {
 }
 
 impl HostFlags {
+    /// Returns the node's name and address, if the flags set both.
+    pub(crate) fn own_node(&self) -> Option<OwnNode> {
+        Some(OwnNode { name: self.node_name.clone()?, address: self.node_ip?.v4.into() })
+    }
+
+    /// Turns k3s's form `name=value` into a flag, unless it may be the value of the flag before it.
+    pub(super) fn add_dashes(&mut self) {
+        for args in [&mut self.kubelet_arg, &mut self.kube_proxy_arg] {
+            let mut may_be_value = false;
+            for arg in args {
+                if !may_be_value && !arg.starts_with('-') && arg.contains('=') {
+                    arg.insert_str(0, "--");
+                }
+                may_be_value = arg.starts_with('-') && !arg.contains('=');
+            }
+        }
+    }
+
     /// Returns the last value that the user gave for a flag of the kubelet.
     pub(super) fn find_kubelet_arg(&self, name: &str) -> Option<&str> {
         let args = &self.kubelet_arg;

@@ -38,7 +38,8 @@ pub(crate) struct NodeHost {
 impl NodeHost {
     /// Validates the machine and locks it for one node. *Errors*: a program is missing, the machine
     /// is already a node, or a flag does not match the machine.
-    pub(crate) fn claim(data_dir: &Path, flags: HostFlags) -> Result<Self> {
+    pub(crate) fn claim(data_dir: &Path, mut flags: HostFlags) -> Result<Self> {
+        flags.add_dashes();
         programs::check(&flags)?;
         let lock = lock()?;
         let address = resolve_address(flags.node_ip)?;
@@ -130,7 +131,10 @@ fn resolve_name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
     let stored = fs::read_to_string(format!("{data_dir}/node/name")).ok();
     match (stored.filter(|_| super::enrolment::has_joined(Path::new(data_dir))), wanted) {
         (Some(stored), Some(wanted)) if stored != wanted => {
-            bail!("{data_dir} belongs to the node {stored:?}; {wanted:?} needs another --data-dir")
+            bail!(
+                "{data_dir} belongs to the node {stored:?}; {wanted:?} needs another --data-dir, \
+                 or a new join after you remove {data_dir}/node/pki"
+            )
         }
         (Some(stored), _) => Ok(stored),
         (None, Some(wanted)) => Ok(wanted.to_owned()),

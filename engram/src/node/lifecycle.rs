@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::agent::{NodeAgent, last_ready_time};
 use super::certificates::SERVING_CERTIFICATE;
 use super::enrolment::{Enrolment, PROGRESS_INTERVAL};
+use super::flags::HostFlags;
 use super::host::{NodeHost, OWNER_FILE, write_private};
 use super::supervisor::Supervisor;
 use super::{configuration, containers, firewall, kubelet_folder, mounts, network};
@@ -67,7 +68,10 @@ async fn run(
     shutdown: CancellationToken,
 ) -> Result<()> {
     let enrolling = shutdown.run_until_cancelled(enrolment.complete(&host, shutdown.clone()));
-    let Some(link) = Box::pin(enrolling).await.transpose()? else { return Ok(()) };
+    let Some(link) = Box::pin(enrolling).await.transpose()? else {
+        let has_pods = has_leftover_pods(Path::new(&host.data_dir));
+        return if has_pods { clear_leftovers(&host).await } else { Ok(()) };
+    };
     // If the previous node process was killed, its containers may be running before this kubelet
     // starts.
     let had_containers = Path::new(OWNER_FILE).exists();
@@ -96,12 +100,47 @@ async fn run(
         runtime.stop().await;
         return outcome;
     }
+    outcome.and(clear_machine(&host, runtime, has_containers).await)
+}
+
+/// Stops the pods that an earlier process has left for a node that this process has not started.
+pub(crate) async fn stop_leftover_pods(data_dir: &Path, flags: HostFlags) {
+    if !has_leftover_pods(data_dir) {
+        return;
+    }
+    let stopping = async {
+        let host = NodeHost::claim(data_dir, flags)?;
+        clear_leftovers(&host).await.map(|()| host.name)
+    };
+    help::print_error(&match stopping.await {
+        Ok(name) => format!("stopped the pods of the node {name:?}, which does not run"),
+        Err(error) => format!("pods keep running until this machine restarts: {error:#}"),
+    });
+}
+
+/// Returns whether pods of this node may be running, which no later process is about to adopt.
+fn has_leftover_pods(data_dir: &Path) -> bool {
+    let is_own = |owner: String| data_dir.canonicalize().is_ok_and(|it| it == Path::new(&owner));
+    !signals::is_restarting() && std::fs::read_to_string(OWNER_FILE).is_ok_and(is_own)
+}
+
+async fn clear_leftovers(host: &NodeHost) -> Result<()> {
+    let (sender, exits) = mpsc::channel(EXITS_MAX);
+    let mut runtime = Supervisor::new(sender);
+    runtime.start(host, super::runtime::configure(host).await?);
+    while exits.is_empty() && !containers::is_listening().await {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    clear_machine(host, runtime, true).await
+}
+
+async fn clear_machine(host: &NodeHost, runtime: Supervisor, has_containers: bool) -> Result<()> {
     let mut cleared = if has_containers { containers::stop_all().await } else { Ok(()) };
     runtime.stop().await;
     if cleared.is_ok() {
-        cleared = mounts::clear(&host).await;
+        cleared = mounts::clear(host).await;
     }
-    outcome.and(cleared.and(network::remove(&host).await).context("the node did not stop cleanly"))
+    cleared.and(network::remove(host).await).context("the node did not stop cleanly")
 }
 
 async fn start<'a>(

@@ -45,7 +45,7 @@ pub(crate) use enrolment::Enrolment;
 use flags::NodeAction;
 pub(crate) use flags::{HostFlags, NodeCommand, parse_node_name};
 pub(crate) use host::{NodeHost, RUN_FOLDER};
-pub(crate) use lifecycle::NodeTask;
+pub(crate) use lifecycle::{NodeTask, stop_leftover_pods};
 pub(crate) use mounts::ensure_unmounted;
 pub(crate) use network::route_to_pods;
 

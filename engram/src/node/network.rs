@@ -100,9 +100,22 @@ impl PodNetwork {
              be on this node's subnet",
         );
         // Order: writing the CNI configuration makes the node ready, so it comes last.
-        write_private(&format!("{CNI_FOLDER}/engram.conflist"), &self.plugins().to_string())?;
+        self.configure_plugins().await?;
         let outcomes = [("FirewallBlocksPods", opened), ("PodNetworkFailed", tunnel.and(routed))];
         Ok(outcomes.into_iter().filter_map(|(reason, it)| Some((reason, it.err()?))).collect())
+    }
+
+    async fn configure_plugins(&self) -> Result<()> {
+        let path = format!("{CNI_FOLDER}/engram.conflist");
+        let earlier = fs::read_to_string(&path);
+        write_private(&path, &self.plugins().to_string())?;
+        // A Node that was deleted and registered again has new ranges.
+        if earlier.is_ok_and(|text| self.own.iter().any(|it| !text.contains(&format!("\"{it}\""))))
+        {
+            tracing::warn!("restarting all pods, because the node has a new pod range");
+            super::containers::restart_all().await?;
+        }
+        Ok(())
     }
 
     async fn connect_tunnel(&self, traffic: &PodTraffic) -> Result<()> {

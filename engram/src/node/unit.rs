@@ -6,15 +6,18 @@ use std::ffi::OsString;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
 use controllers::joining::JoinToken;
 use server::version::ENGRAM_VERSION;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 
 use super::enrolment::Enrolment;
 use super::flags::NodeCommand;
 use super::host::write_private;
+use super::link::host_and_port;
 use super::programs;
 use crate::system::service::Unit;
 
@@ -22,6 +25,7 @@ use crate::system::service::Unit;
 const SETTINGS_FILE: &str = "/etc/engram/node.env";
 /// The unit's settings for the first start.
 const JOIN_FILE: &str = "/run/engram-node-join.env";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const FLAGS_PREFIX: &str = "NODE_FLAGS=";
 
 /// Returns whether the unit should run this node. A node with a data directory of its own, named
@@ -36,12 +40,16 @@ pub(super) fn is_wanted(command: &NodeCommand, args: &[OsString]) -> bool {
 /// Checks the machine and the token, starts the unit, and returns the banner.
 pub(super) async fn join(command: NodeCommand, args: &[OsString]) -> Result<String> {
     let (began, folder) = (Instant::now(), Unit::NODE.data_dir);
-    let (server, token) = command.join.zip(command.token).context("--join needs --token TOKEN")?;
-    let parsed = token.parse::<JoinToken>().map_err(|it| anyhow!("{it}"))?;
+    let (server, token) = (command.join.context("--join is required")?, command.token.as_deref());
+    let parsed = token.map(str::parse::<JoinToken>).transpose().map_err(|it| anyhow!("{it}"))?;
     programs::check(&command.host)?;
-    let enrolment = Enrolment::Worker(Some(server.clone()), Some(parsed));
+    let enrolment = Enrolment::Worker(Some(server.clone()), parsed);
     enrolment.check(Path::new(folder), &command.host).await?;
-    start(args, &server, token.trim()).await?;
+    // A node that has joined would otherwise restart, and wait for a mistyped URL.
+    let connecting = timeout(CONNECT_TIMEOUT, TcpStream::connect(host_and_port(&server)));
+    let connected = connecting.await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
+    connected.with_context(|| format!("cannot connect to {server}"))?;
+    start(args, &server, token).await?;
     Ok(format!(
         "engram {ENGRAM_VERSION}  node \"{}\", ready in {} ms\n\n  Logs        {folder}/node/logs\
          \n\n{}\n",
@@ -54,7 +62,7 @@ pub(super) async fn join(command: NodeCommand, args: &[OsString]) -> Result<Stri
 /// Starts the unit with this command's flags, and waits until the node is ready. A command without
 /// further flags keeps those of an earlier join. *Errors*: the earlier flags are restored, unless
 /// the unit is still trying.
-async fn start(args: &[OsString], server: &str, token: &str) -> Result<()> {
+async fn start(args: &[OsString], server: &str, token: Option<&str>) -> Result<()> {
     let earlier = match fs::read_to_string(SETTINGS_FILE) {
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
         text => text.with_context(|| format!("cannot read {SETTINGS_FILE}"))?,
@@ -66,7 +74,8 @@ async fn start(args: &[OsString], server: &str, token: &str) -> Result<()> {
         write_private(SETTINGS_FILE, &others.chain([&*line]).collect::<Vec<_>>().join("\n"))?;
     }
     let join = quote_words(&[format!("--join={server}")]);
-    write_private(JOIN_FILE, &format!("JOIN_FLAGS={join}\nENGRAM_JOIN_TOKEN={token}\n"))?;
+    let token = token.map(|it| format!("ENGRAM_JOIN_TOKEN={}\n", it.trim())).unwrap_or_default();
+    write_private(JOIN_FILE, &format!("JOIN_FLAGS={join}\n{token}"))?;
     let outcome = Unit::NODE.start_or_disable().await;
     if outcome.is_err() && !flags.is_empty() && !Unit::NODE.has_process().await {
         write_private(SETTINGS_FILE, &earlier)?;

@@ -14,7 +14,8 @@ check_refusals() {
   old=$(engram node token --ttl 10s) token=$(engram node token)
   holds_now "a name that is taken is refused" \
     refuses 'another machine is the node "one"' "${join[@]}" --token "$token" --node-name one
-  holds_now "the node of that name has an event" prints 'NodeNameTaken.*192.0.2.2' kubectl describe node one
+  holds_now "a name of the API servers is rejected" refuses 'servers use the name' "${join[@]}" --token "$token" --node-name localhost
+  holds_now "the node with the taken name has an event" prints 'NodeNameTaken.*192.0.2.2' kubectl describe node one
   holds_now "a machine whose clock is an hour off is refused" \
     refuses 'clock is 3... s behind' "${with_clock[@]}" CLOCK_SECONDS=-3600 "${join[@]}" --token "$token"
   holds_now "another machine's address is refused" \
@@ -84,7 +85,8 @@ add_machine two
 remember_machine two
 soon on two curl --max-time 3 --cacert one/kubernetes/ca.crt https://192.0.2.1:6443/version
 check_refusals
-join_node two
+join_node two --kubelet-arg max-pods=77 --kubelet-arg --node-labels --kubelet-arg a=b
+holds_now "a kubelet's flag needs no dashes" prints '^77b$' field node/two '.status.capacity.pods}{.metadata.labels.a'
 holds_now "the second node is ready" prints '^two *Ready' kubectl get nodes
 holds_now "it asked for its client certificate with a token" \
   test "$(kubectl get csr | grep -c 'client-kubelet *system:bootstrap:.*Issued')" = 1

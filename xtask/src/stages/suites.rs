@@ -168,6 +168,7 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs("root, node, firewalls"),
     on_nodes("key rotation", 4, "jepsen-like-tests/cluster/node/rotation.sh"),
     on_nodes("node faults", 10, "jepsen-like-tests/cluster/node/faults.sh"),
+    on_nodes("node restarts", 3, "jepsen-like-tests/cluster/node/restarts.sh"),
     on_nodes("node failover", 6, "jepsen-like-tests/cluster/node/failover.sh"),
     on_nodes("node certificates", 9, "jepsen-like-tests/cluster/node/renewal.sh"),
     on_nodes("node footprint", 4, "jepsen-like-tests/cluster/node/footprint.sh").on_release_build(),

@@ -25,6 +25,7 @@ use super::stages::RotationTarget;
 use crate::cluster::context::{ServerContext, StartStage};
 use crate::cluster::folder::LocalServer;
 use crate::cluster::management::reject;
+use crate::cluster::records::StoreClient;
 use crate::cluster::settings::ServerRecord;
 
 const STATE_CALL: &str = "v1/keyring-state";
@@ -69,7 +70,7 @@ impl<'a> CommittedKeyring<'a> {
         let store = local.store().await?;
         let record =
             store.get::<KeyringRecord>(RECORD).await.context("the cluster has no quorum")?;
-        let servers = store.servers().await?;
+        let servers = list_all_servers(&store).await?;
         let states: Vec<KeyringState> = call_all(local, &servers, STATE_CALL, &()).await?;
         let (mut keyring, mut rotating) = (Keyring::load(&local.folder.0)?, None);
         // After a restore or a recovery, the record may name a keyring that no server has. The
@@ -95,7 +96,7 @@ impl<'a> CommittedKeyring<'a> {
     /// Gives the next generation to all servers, which do not use it before [`Self::commit`].
     pub(super) async fn propose(&mut self, target: RotationTarget) -> Result<()> {
         let next = self.keyring.advance(target)?;
-        let servers = self.local.store().await?.servers().await?;
+        let servers = list_all_servers(&self.local.store().await?).await?;
         call_all::<()>(self.local, &servers, PROPOSE_CALL, &next).await?;
         (self.keyring, self.rotating) = (next, Some(target));
         Ok(())
@@ -122,7 +123,7 @@ impl<'a> CommittedKeyring<'a> {
     /// Installs the keyring on all servers, and returns for how long they all have had it.
     pub(super) async fn install(&self) -> Result<Duration> {
         let store = self.local.store().await?;
-        let servers = store.servers().await?;
+        let servers = list_all_servers(&store).await?;
         let states: Vec<KeyringState> =
             call_all(self.local, &servers, INSTALL_CALL, &self.keyring).await?;
         // A server that is recorded after this check gets its keyring from one of these servers.
@@ -132,6 +133,19 @@ impl<'a> CommittedKeyring<'a> {
         );
         Ok(Duration::from_secs(states.iter().map(|state| state.age_s).min().unwrap_or(0)))
     }
+}
+
+/// Lists the servers. *Errors*: a voter is not among them, so that new CAs would cut it off.
+async fn list_all_servers(store: &StoreClient) -> Result<Vec<ServerRecord>> {
+    let (members, servers) = (store.members().await?, store.servers().await?);
+    for member in members.iter().filter(|it| !it.is_learner) {
+        ensure!(
+            servers.iter().any(|it| member.peer_urls.contains(&it.peer_url())),
+            "the store's member {:x} belongs to no server: see `engram ctl member list`",
+            member.id
+        );
+    }
+    Ok(servers)
 }
 
 async fn call_all<T: DeserializeOwned>(

@@ -157,6 +157,17 @@ impl Keyring {
         self.generation > older.generation && older.encryption_keys().all(is_kept)
     }
 
+    /// Returns whether both keyrings go back to the same `init`.
+    pub(crate) fn is_related_to(&self, other: &Self) -> bool {
+        self.encryption_keys().any(|key| other.encryption_keys().any(|it| it == key))
+    }
+
+    /// Returns the digests by which server tokens pin the peer CAs. The CA that signs comes first.
+    pub(crate) fn peer_ca_digests(&self) -> Result<Vec<String>> {
+        let cas = pem::certificates(self.ca_bundle(CaName::Peer).as_bytes())?;
+        Ok(cas.iter().map(|ca| sha256_hex(ca)).collect())
+    }
+
     /// Returns a digest that identifies the keys, and reveals nothing about them.
     pub(crate) fn digest(&self) -> String {
         let mut parts = vec![self.generation.to_string()];

@@ -43,6 +43,7 @@ impl KubeconfigCommand {
             !local.state.cluster.store_only,
             "a cluster with --store-only has no Kubernetes API"
         );
+        self.warn_of_mistakes(local);
         let (keyring, ca) = (Keyring::load(&local.folder.0)?, CaName::Kubernetes);
         let request = CertificateRequest::new(&self.user, self.group, Vec::new());
         let pair = keyring.ca(ca).current.issue(request, &[CLIENT_AUTH], self.ttl)?;
@@ -59,6 +60,21 @@ impl KubeconfigCommand {
         }
         help::print_stdout(&kubeconfig.text());
         Ok(())
+    }
+
+    fn warn_of_mistakes(&self, local: &LocalServer) {
+        for group in self.group.iter().filter(|it| it.contains(',')) {
+            help::print_error(&format!("{group:?} is one group; repeat --group for several"));
+        }
+        let url = self.server.as_ref().and_then(|url| url.to_lowercase().parse::<Uri>().ok());
+        let Some(host) = url.as_ref().and_then(Uri::host) else { return };
+        let (host, own) = (host.trim_matches(['[', ']']), &local.state.server);
+        let wildcard = format!("*.{}", host.split_once('.').unwrap_or_default().1);
+        let is_own =
+            [&*own.name, &own.address.to_string(), "localhost", "127.0.0.1"].contains(&host);
+        if !is_own && !own.tls_sans.iter().any(|it| it == host || *it == wildcard) {
+            help::print_error(&format!("this server's certificate lacks {host}: see --tls-san"));
+        }
     }
 }
 

@@ -9,6 +9,8 @@ use super::ca::CaName;
 use super::keyring::Keyring;
 use crate::cluster::folder::LocalServer;
 
+const JOIN_TOKENS: &str =
+    "/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io/token";
 const EXTENSION_CAS: &str =
     "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
 
@@ -41,6 +43,11 @@ pub(super) async fn publish_extension_cas(local: &LocalServer, keyring: &Keyring
     let request =
         Request::patch(EXTENSION_CAS).header(header::CONTENT_TYPE, "application/merge-patch+json");
     connect(local).await?.0.request_text(request.body(patch.to_string().into_bytes())?).await?;
+    Ok(())
+}
+
+pub(super) async fn delete_join_tokens(local: &LocalServer) -> Result<()> {
+    connect(local).await?.0.request_text(Request::delete(JOIN_TOKENS).body(Vec::new())?).await?;
     Ok(())
 }
 

@@ -21,6 +21,7 @@ use super::{kubeconfig, nodes, now_s, secrets};
 use crate::cluster::confirm::ConfirmFlags;
 use crate::cluster::flags::parse_lifetime;
 use crate::cluster::folder::LocalServer;
+use crate::cluster::maintenance::list_left_behind;
 use crate::cluster::management::CallError;
 use crate::cluster::token;
 use crate::help;
@@ -136,6 +137,9 @@ impl RotateCommand {
             // Only the joining side checks a token's CA, so an old token could still get the keys.
             wait_for(async || local.store().await?.delete_all(token::RECORDS).await).await?;
         }
+        if self.affects_nodes(local) {
+            wait_for(async || nodes::delete_join_tokens(local).await).await?;
+        }
         keys.rotating = None;
         wait_for(async || keys.commit().await).await
     }
@@ -212,8 +216,12 @@ async fn describe_losses(local: &LocalServer, keyring: &Keyring) -> Result<Strin
     }
     let lines: String = losses.iter().map(|loss| format!("\n     - {loss}")).collect();
     let advice = " These stop working too, unless you reissue them during a --pause:";
+    let former = match list_left_behind(&local.folder).join(", ") {
+        names if names.is_empty() => names,
+        names => format!(" The former servers {names} no longer stop if they return: erase them."),
+    };
     Ok(format!(
-        " All join tokens stop working.{}{lines}",
+        " All join tokens stop working.{former}{}{lines}",
         if lines.is_empty() { "" } else { advice }
     ))
 }

@@ -208,7 +208,8 @@ async fn revoke(store: &StoreClient, key: &str, record: CredentialsRecord) -> Re
     ignore_repetition(auth.role_delete(pb::AuthRoleDeleteRequest { role: record.user }).await)?;
     store.delete(key).await?;
     help::print_stdout(&format!(
-        "{} has no access to any key now. Its certificates can read metrics until they expire.\n",
+        "{} has no access to any key now. Until they expire, its certificates can still read\n\
+         metrics, list the members, and use leases that have no keys.\n",
         record.issued.name
     ));
     Ok(())

@@ -28,6 +28,7 @@ pub(super) fn list_problems(
             "{foreign} of the store's voters belong to no server: see `engram ctl member list`."
         ));
     }
+    problems.extend(survey.setting_problems().cloned());
     problems.extend(survey.contacts.iter().filter_map(|it| it.describe_stray(&survey.roster)));
     problems
 }

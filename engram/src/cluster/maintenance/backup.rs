@@ -26,6 +26,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use sha2::{Digest as _, Sha256};
 use tokio::time::timeout;
 
+use super::status::ClusterHealth;
 use super::survey::Contact;
 use crate::cluster::folder::LocalServer;
 use crate::cluster::keys::Keyring;
@@ -74,7 +75,8 @@ impl BackupCommand {
         );
         let store = local.store().await?;
         // After this read, the local member has every write that was acknowledged before it.
-        if let Err(error) = store.servers().await {
+        let read = store.servers().await;
+        if let Err(error) = &read {
             help::print_error(&format!(
                 "the backup may lack the latest writes: no quorum ({error})"
             ));
@@ -90,6 +92,7 @@ impl BackupCommand {
             "Saved {name} ({} KiB).\nIt holds the cluster's keys: keep it secret, on another machine.\n",
             file.metadata()?.len() >> 10
         ));
+        ensure!(read.is_ok(), ClusterHealth::NoQuorum);
         Ok(())
     }
 }
@@ -147,13 +150,18 @@ async fn write(local: &LocalServer, store: &StoreClient, file: &mut File) -> Res
     bbolt::check_trailer(&*file).context("the store sent a damaged snapshot")?;
     let report =
         Contact::make(local, local.state.server.clone()).await.reply.map_err(anyhow::Error::msg)?;
+    let given = &local.state.given;
+    let flags = given.merge().unwrap_or_else(|error| {
+        help::print_error(&format!("the backup lacks the configuration file: {error:#}"));
+        given.inherited.clone().into_iter().chain(given.flags.clone()).collect()
+    });
     let manifest = Manifest {
         version: VERSION,
         created_s,
         revision: report.revision,
         cluster: local.state.cluster.clone(),
         servers: report.roster.with_former(),
-        flags: local.state.given.merge()?,
+        flags,
         // Order: the keys are read after the data. A rotation gives a key to all servers before any
         // of them encrypts with it, and never deletes one, so these keys decrypt all of the data.
         keyring: Keyring::load(&local.folder.0)?,

@@ -25,6 +25,7 @@ pub(crate) mod workspace;
 use anyhow::Result;
 use clap::{ArgMatches, Subcommand};
 
+pub(crate) use self::roster::list_left_behind;
 pub(crate) use self::status::ClusterHealth;
 use super::folder::ServerFolder;
 use super::settings::ServerRecord;

@@ -1,7 +1,8 @@
-//! The tasks through which a running server takes part in a recovery or a restore.
+//! The tasks through which a running server keeps its roster, and takes part in a recovery or a
+//! restore.
 //!
-//! Invariant: a server stops for good only if a server of its own roster has begun a later epoch. A
-//! restore on an unrelated machine, such as a trial of a backup, therefore stops no server.
+//! Invariant: a server stops for good only if a server of its own roster has begun a later epoch
+//! that lists it. A restore that could not check on a server therefore does not stop it.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -15,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
 
 use super::replace::is_alive;
-use super::roster::Roster;
+use super::roster::{Roster, rewrite_deleted};
 use super::survey::Contact;
 use super::workspace;
 use crate::cluster::context::{ServerContext, StartStage};
@@ -26,6 +27,7 @@ use crate::system::signals;
 const LOCAL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a server calls the other servers while it has no leader.
 const LEADERLESS_INTERVAL: Duration = Duration::from_secs(1);
+const RECORDS_INTERVAL: Duration = Duration::from_secs(1);
 const PEERS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The error with which a server stops, so that a command can exchange the data in this folder.
@@ -51,20 +53,16 @@ impl PauseRequested {
 
 pub(crate) fn start(context: &Arc<ServerContext>) {
     context.spawn(follow_folder(Arc::clone(context)));
+    context.spawn(follow_records(Arc::clone(context)));
     context.spawn(follow_peers(Arc::clone(context)));
-}
-
-/// Saves the roster before the server is ready, so that `recover` works however soon it stops.
-pub(crate) async fn save_first_roster(context: &ServerContext) {
-    save_roster(context, &mut None).await;
 }
 
 /// Keeps the copy of the roster current, and stops the server when a command asks for a pause.
 async fn follow_folder(context: Arc<ServerContext>) -> Result<()> {
-    let (folder, mut saved) = (&context.local.folder, None);
+    let folder = &context.local.folder;
     while !workspace::is_pause_requested(folder) {
         // Before the member has had a quorum, its state may be older than the copy.
-        if context.has_reached(StartStage::StoreReady) && !save_roster(&context, &mut saved).await {
+        if context.has_reached(StartStage::StoreReady) && !save_roster(&context).await {
             sleep(PEERS_INTERVAL).await;
         }
         sleep(LOCAL_INTERVAL).await;
@@ -73,28 +71,39 @@ async fn follow_folder(context: Arc<ServerContext>) -> Result<()> {
     bail!(PauseRequested(folder.0.clone()))
 }
 
-/// Saves the member's roster unless it equals `saved`, and returns whether that succeeded.
-async fn save_roster(context: &ServerContext, saved: &mut Option<Roster>) -> bool {
-    let saving = async {
-        let roster = Roster::read(context.member.get().context("the member has not started")?)?;
-        if saved.as_ref() != Some(&roster) {
-            let (copy, folder) = (roster.clone(), context.local.folder.clone());
-            tokio::task::spawn_blocking(move || copy.save(&folder)).await??;
-            *saved = Some(roster);
-        }
-        anyhow::Ok(())
-    };
-    let Err(error) = saving.await else { return true };
+/// Brings the copy of the roster up to date, and returns whether that succeeded.
+pub(crate) async fn save_roster(context: &Arc<ServerContext>) -> bool {
+    let context = Arc::clone(context);
+    let saving = tokio::task::spawn_blocking(move || {
+        let member = context.member.get().context("the member has not started")?;
+        let saved = Roster::load(&context.local.folder);
+        let roster = Roster::read(member, saved.as_ref())?;
+        if saved.as_ref() == Some(&roster) { Ok(()) } else { roster.save(&context.local.folder) }
+    });
+    let Err(error) = async { saving.await? }.await else { return true };
     tracing::warn!(error = format!("{error:#}"), "cannot save the list of servers");
     false
+}
+
+async fn follow_records(context: Arc<ServerContext>) -> Result<()> {
+    context.wait_for(StartStage::StoreReady).await;
+    let member = context.member.get().context("the member has not started")?;
+    loop {
+        sleep(RECORDS_INTERVAL).await;
+        if let Err(error) = rewrite_deleted(member, &context.local.folder).await {
+            tracing::warn!(%error, "cannot repair the records of the servers");
+            sleep(PEERS_INTERVAL).await;
+        }
+    }
 }
 
 async fn follow_peers(context: Arc<ServerContext>) -> Result<()> {
     loop {
         let (began, member) = (Instant::now(), context.member.get());
-        let current = member.and_then(|member| Roster::read(member).ok());
+        let saved = Roster::load(&context.local.folder);
+        let current = member.and_then(|member| Roster::read(member, saved.as_ref()).ok());
         let current = current.filter(|roster| roster.servers.len() >= roster.voters.max(1));
-        if let Some(roster) = current.or_else(|| Roster::load(&context.local.folder)) {
+        if let Some(roster) = current.or(saved) {
             check_peers(&context.local, &roster).await?;
         }
         let has_leader = || member.is_some_and(|member| member.leadership().leader.is_some());
@@ -119,7 +128,9 @@ async fn check_peers(local: &LocalServer, roster: &Roster) -> Result<()> {
     let mut calls: FuturesUnordered<_> = calls.collect();
     while let Some(contact) = calls.next().await {
         let Some(contact) = contact else { continue };
-        let is_later = contact.reply.as_ref().is_ok_and(|it| it.roster.supersedes(roster));
+        let is_later = contact.reply.as_ref().is_ok_and(|it| {
+            it.roster.supersedes(roster) && it.roster.has_former(&local.state.server)
+        });
         if is_later && roster.contains(&contact.server) {
             save_phase(&local.folder, ServerPhase::Removed)?;
             bail!(NeedsOperator(format!(

@@ -28,10 +28,12 @@ use crate::cluster::folder::{LocalServer, ServerFolder};
 use crate::cluster::records::{PREFIX, build_put, server_key};
 use crate::cluster::settings::ServerRecord;
 use crate::cluster::setup::ServerLaunch;
+use crate::cluster::token;
 use crate::server::wiring::STATE_OPENERS;
 
 /// How far the revision is raised if the clock is behind it. *Source*: etcd's recovery guide.
 const REVISION_BUMP: i64 = 1_000_000_000;
+const NODE_TOKENS: &str = "/registry/secrets/kube-system/bootstrap-token-";
 const READY_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -46,7 +48,12 @@ pub(super) struct NewStore<'a> {
 
 impl NewStore<'_> {
     pub(super) fn fill_from_snapshot(self, file: &Path) -> Result<()> {
-        self.fill(|plan| Ok(plan.import_snapshot(STATE_OPENERS, file)?))
+        self.fill(|mut plan| {
+            // A join token may have been revoked since the snapshot.
+            let tokens = [format!("{PREFIX}{}", token::RECORDS), NODE_TOKENS.to_owned()];
+            plan.writes.extend(tokens.map(delete_prefix));
+            Ok(plan.import_snapshot(STATE_OPENERS, file)?)
+        })
     }
 
     /// Fills the store with the state and the whole log of a stopped member. An entry that does not

@@ -13,9 +13,11 @@ use super::survey::Contact;
 use crate::cluster::admission::JoinRequest;
 use crate::cluster::context::ServerContext;
 use crate::cluster::folder::{LocalServer, ServerPhase};
-use crate::cluster::management::reject;
+use crate::cluster::keys::Keyring;
+use crate::cluster::management::{client, reject};
 use crate::cluster::probe;
 use crate::cluster::settings::ServerRecord;
+use crate::cluster::token::ServerToken;
 
 /// The management call that runs [`is_alive`] on another server.
 pub(crate) const ALIVE_CALL: &str = "v1/is-alive";
@@ -64,14 +66,35 @@ pub(crate) fn describe_join(replaced: Option<&ServerRecord>, new: &ServerRecord)
     steps
 }
 
-/// Returns whether a server cannot run with its data again, because it has lost that data, or
-/// because the cluster at `address` has gone on without it.
-pub(crate) async fn is_left_behind(local: &LocalServer, address: &str) -> bool {
+/// The relation of a stopped server to the cluster that it is asked to join.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Membership {
+    /// The server is a member, as far as can be told.
+    Member,
+    /// The server has lost its data, or the cluster has gone on without it.
+    LeftBehind,
+    /// The server has other CAs or an unrelated epoch, so its data may still be needed.
+    Foreign,
+}
+
+/// Asks the server at `address` whether `local` belongs to its cluster.
+pub(crate) async fn find_membership(
+    local: &LocalServer,
+    address: &str,
+    token: &ServerToken,
+) -> Membership {
     if local.state.phase == ServerPhase::Removed || !local.folder.has_member() {
-        return true;
+        return Membership::LeftBehind;
+    }
+    // A repeated command may have a token from before a rotation, which no server matches.
+    let digests = Keyring::load(&local.folder.0).and_then(|it| it.peer_ca_digests());
+    if digests.is_ok_and(|it| !it.contains(&token.ca_digest))
+        && client::connect_pinned(address, &token.ca_digest).await.is_ok()
+    {
+        return Membership::Foreign;
     }
     let (Some(own), Ok(local)) = (Roster::load(&local.folder), local.folder.open()) else {
-        return false;
+        return Membership::Member;
     };
     let at = |it: std::net::SocketAddr| ServerRecord {
         address: it.ip(),
@@ -80,9 +103,16 @@ pub(crate) async fn is_left_behind(local: &LocalServer, address: &str) -> bool {
     };
     let addresses = lookup_host(address).await.into_iter().flatten().map(at).collect();
     let contacts = Contact::make_all(&local, addresses).await;
-    contacts.iter().filter_map(|it| it.reply.as_ref().ok()).any(|report| {
-        let is_current = report.has_leader && report.is_ready && !own.supersedes(&report.roster);
-        report.roster.supersedes(&own)
-            || (is_current && !report.roster.contains(&local.state.server))
-    })
+    for report in contacts.iter().filter_map(|it| it.reply.as_ref().ok()) {
+        let (roster, server) = (&report.roster, &local.state.server);
+        let is_unlisted = report.has_leader && report.is_ready && !roster.contains(server);
+        if (roster.supersedes(&own) && roster.has_former(server))
+            || (is_unlisted && roster.cluster_id == own.cluster_id)
+        {
+            return Membership::LeftBehind;
+        } else if is_unlisted {
+            return Membership::Foreign;
+        }
+    }
+    Membership::Member
 }

@@ -1,7 +1,7 @@
 //! `engram cluster restore`: makes this machine the first server of a cluster from a backup.
 //!
-//! Invariant: a running server of the former cluster either stops by itself afterwards, or the
-//! restore is rejected.
+//! Invariant: a running server that the backup or this machine knows either stops by itself
+//! afterwards, or the restore is rejected.
 
 use std::path::PathBuf;
 
@@ -49,15 +49,17 @@ impl RestoreCommand {
         let failed = || format!("cannot restore {}", self.file.display());
         let backup = Manifest::read(&self.file).with_context(failed)?;
         let workspace = Workspace::open(folder)?;
-        let (present, resumes) = (folder.find_server()?, workspace.has_running_server());
+        let present = folder.find_server().with_context(|| format!("first move {folder} away"))?;
+        let resumes = workspace.has_running_server();
         if present.is_none() {
             folder.ensure_unused()?;
         }
         let state =
             build_state(&backup, present.as_ref(), GivenSettings::new(&self.setup, matches)?)?;
+        let keys = Keyring::load(&folder.0).ok();
+        let is_foreign = keys.as_ref().is_some_and(|it| !it.is_related_to(&backup.keyring));
         // Nodes and kubeconfigs have followed the rotations since the backup, so those are kept.
-        let newer_keys =
-            Keyring::load(&folder.0).ok().filter(|it| it.descends_from(&backup.keyring));
+        let newer_keys = keys.filter(|it| it.descends_from(&backup.keyring));
         let staged = workspace.stage(state, newer_keys.as_ref().unwrap_or(&backup.keyring))?;
         let server = &staged.state.server;
         if resumes {
@@ -71,23 +73,12 @@ impl RestoreCommand {
             ServerPorts::open(server)?;
         }
         let roster = Roster::load(folder);
-        let former = roster.iter().flat_map(Roster::with_former).chain(backup.servers);
+        let former = roster.iter().flat_map(Roster::with_former).chain(backup.servers.clone());
         let former = distinct_addresses(former);
         let contacts = Contact::make_all(&staged, former.clone()).await;
         let running = list_running(&contacts, present.as_ref().map(|it| &it.state.server), server)?;
 
-        let mut plan = vec![
-            format!(
-                "Go back to the data of {}. Every later write is lost.",
-                format_time(backup.created_s)
-            ),
-            format!(
-                "Make this machine the only server, as {} at {}.",
-                server.name,
-                server.api_url()
-            ),
-            "Raise the revision, so that all clients list their data again.".to_owned(),
-        ];
+        let mut plan = describe_plan(&backup, server, is_foreign);
         plan.extend(present.map(|_| format!("Set the present data aside, in {folder}.")));
         if !running.is_empty() {
             plan.push(format!("Stop {}. They can then join again.", join_names(running)));
@@ -105,6 +96,22 @@ impl RestoreCommand {
         workspace.commit().await?;
         start_server(folder, resumes, self.setup.foreground).await
     }
+}
+
+fn describe_plan(backup: &Manifest, server: &ServerRecord, is_foreign: bool) -> Vec<String> {
+    let time = format_time(backup.created_s);
+    vec![
+        match is_foreign {
+            true => format!(
+                "Replace all data and keys with those of ANOTHER cluster ({}), from {time}.",
+                join_names(&backup.servers)
+            ),
+            false => format!("Go back to the data of {time}. Every later write is lost."),
+        },
+        "Delete all join tokens. Other access that you revoked since then works again.".to_owned(),
+        format!("Make this machine the only server, as {} at {}.", server.name, server.api_url()),
+        "Raise the revision, so that all clients list their data again.".to_owned(),
+    ]
 }
 
 /// Returns the new server. The command line takes precedence over the settings of the folder's

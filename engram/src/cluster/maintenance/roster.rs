@@ -4,6 +4,7 @@
 //! servers while it is stopped. The copy is in `store/` so that it moves with the data.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use apiserver::serve::private_file;
@@ -15,7 +16,7 @@ use server::Member;
 use store::Reader;
 
 use crate::cluster::folder::ServerFolder;
-use crate::cluster::records::{PREFIX, server_key};
+use crate::cluster::records::{PREFIX, StoreClient, server_key};
 use crate::cluster::settings::ServerRecord;
 
 pub(super) const EPOCH_RECORD: &str = "epoch";
@@ -61,10 +62,31 @@ impl Roster {
         }
     }
 
-    /// Reads the roster from a member's state, without a quorum.
-    pub(super) fn read(member: &Member) -> Result<Self> {
+    /// Reads the roster from a member's state, without a quorum. The `saved` copy supplies the
+    /// records that a client has deleted, as `etcdctl del / --prefix` does.
+    pub(super) fn read(member: &Member, saved: Option<&Self>) -> Result<Self> {
+        let mut roster = Self::read_stored(member)?;
+        let Some(saved) = saved.filter(|it| it.cluster_id == roster.cluster_id) else {
+            return Ok(roster);
+        };
+        // Order: the members are read after the records, because a removal ends with the record.
         let members = member.consensus().members();
-        let is_voter = |it: &raft::ClusterMember| !it.is_learner && !it.is_pending;
+        for entry in &saved.servers {
+            if let Some(found) = members.iter().find(|it| Some(it.id.0) == entry.member_id)
+                && roster.records().all(|it| it.name != entry.server.name)
+            {
+                roster.servers.push(RosterEntry { is_voter: is_voter(found), ..entry.clone() });
+            }
+        }
+        roster.servers.sort_by(|a, b| a.server.name.cmp(&b.server.name));
+        if saved.epoch.revision > roster.epoch.revision {
+            roster.epoch.clone_from(&saved.epoch);
+        }
+        Ok(roster)
+    }
+
+    fn read_stored(member: &Member) -> Result<Self> {
+        let members = member.consensus().members();
         let servers = read_records::<ServerRecord>(member.reader(), &server_key(""))?;
         let servers = servers.into_iter().map(|server| {
             let found = members.iter().find(|it| it.peer_urls.contains(&server.peer_url()));
@@ -108,10 +130,40 @@ impl Roster {
         self.records().any(|it| it.id == server.id)
     }
 
+    /// Returns whether the recovery or restore of this cluster knew a server at this address.
+    pub(super) fn has_former(&self, server: &ServerRecord) -> bool {
+        self.epoch.former.iter().any(|it| it.api_address() == server.api_address())
+    }
+
     /// Returns whether this cluster was recovered or restored later than `other`.
     pub(super) fn supersedes(&self, other: &Self) -> bool {
         self.cluster_id != other.cluster_id && self.epoch.revision > other.epoch.revision
     }
+}
+
+/// Writes the records of the servers and of the epoch again, if a client has deleted them.
+pub(super) async fn rewrite_deleted(member: &Arc<Member>, folder: &ServerFolder) -> Result<()> {
+    let whole = Roster::read(member, Roster::load(folder).as_ref())?;
+    let (stored, store) = (Roster::read_stored(member)?, StoreClient::in_process(member));
+    for RosterEntry { server, member_id, .. } in &whole.servers {
+        if !stored.contains(server)
+            && store.members().await?.iter().any(|it| Some(it.id) == *member_id)
+            && store.put_if(&server_key(&server.name), server, 0).await?
+        {
+            tracing::warn!(name = server.name, "wrote the deleted record of a server again");
+        }
+    }
+    if stored.epoch != whole.epoch {
+        store.put_if(EPOCH_RECORD, &whole.epoch, 0).await?;
+    }
+    Ok(())
+}
+
+/// Returns the names of the former servers that have not joined again.
+pub(crate) fn list_left_behind(folder: &ServerFolder) -> Vec<String> {
+    let Some(roster) = Roster::load(folder) else { return Vec::new() };
+    let names = roster.with_former().into_iter().map(|it| it.name);
+    names.filter(|name| roster.records().all(|it| it.name != *name)).collect()
 }
 
 /// Returns the first server at each address.
@@ -120,6 +172,10 @@ pub(super) fn distinct_addresses(
 ) -> Vec<ServerRecord> {
     let mut seen = std::collections::BTreeSet::new();
     servers.into_iter().filter(|it| seen.insert(it.api_address())).collect()
+}
+
+fn is_voter(member: &raft::ClusterMember) -> bool {
+    !member.is_learner && !member.is_pending
 }
 
 fn path_in(folder: &ServerFolder) -> PathBuf {

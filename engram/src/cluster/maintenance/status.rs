@@ -130,7 +130,10 @@ impl ClusterStatus {
             (true, true) => ClusterHealth::Healthy,
         };
         advice.extend(advice::list_warnings(local, survey));
-        let (upgrade_next, text) = advice::plan_upgrade(&servers, controllers_leader.as_deref());
+        let (upgrade_next, text) = match survey.setting_problems().next() {
+            Some(_) => (None, "Fix the settings before you restart a server.".to_owned()),
+            None => advice::plan_upgrade(&servers, controllers_leader.as_deref()),
+        };
         advice.extend(survey.has_quorum().then_some(text));
         let (voters, ready_voters) = (
             survey.roster.voters,

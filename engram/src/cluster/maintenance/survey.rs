@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::roster::{Roster, RosterEntry};
 use crate::cluster::context::{ServerContext, StartStage};
-use crate::cluster::folder::LocalServer;
+use crate::cluster::folder::{LocalServer, ServerState};
 use crate::cluster::management::CONNECT_TIMEOUT;
 use crate::cluster::settings::ServerRecord;
 use crate::cluster::{keys, probe};
@@ -29,6 +29,9 @@ pub(crate) struct ServerReport {
     /// Unfinished rotations, and CAs that expire soon.
     pub(super) key_warnings: Vec<String>,
     pub(super) manifest_problems: Vec<String>,
+    /// Mistakes in the settings, despite which the server runs.
+    #[serde(default)]
+    pub(super) setting_problems: Vec<String>,
     pub(super) roster: Roster,
     pub(super) has_leader: bool,
     pub(super) is_leader: bool,
@@ -55,7 +58,8 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         key_warnings: keyring
             .map_or_else(|it| vec![format!("{it:#}")], |it| it.describe_warnings()),
         manifest_problems: context.manifest_problems.borrow().clone(),
-        roster: Roster::read(member)?,
+        roster: Roster::read(member, Roster::load(&context.local.folder).as_ref())?,
+        setting_problems: list_setting_problems(context, member),
         has_leader: leadership.leader.is_some(),
         is_leader: leadership.is_leader,
         last_entry: (last.term, last.index),
@@ -63,6 +67,19 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         revision: member.reader().revision().0,
         faults: list_faults(member),
     })
+}
+
+fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String> {
+    let ServerState { given, server, cluster, .. } = &context.local.state;
+    let error = given.read_for(server).and_then(|flags| flags.check(server, cluster)).err();
+    let mut problems =
+        Vec::from_iter(error.map(|it| format!("{} would not start again: {it:#}", server.name)));
+    let is_open = context.has_reached(StartStage::StoreReady) && !member.reader().auth_enabled();
+    if is_open && member.leadership().is_leader {
+        let text = "Every client of the store can change all keys: run `engram ctl auth enable`.";
+        problems.push(text.to_owned());
+    }
+    problems
 }
 
 fn list_faults(member: &Member) -> Vec<String> {
@@ -121,11 +138,15 @@ impl Contact {
         self.report().is_some_and(|it| it.has_leader && it.is_ready)
     }
 
-    /// Describes a server that runs outside the cluster of `roster`, with the same keys.
+    /// Describes a server that runs outside the cluster of `roster`.
     pub(super) fn describe_stray(&self, roster: &Roster) -> Option<String> {
-        self.reply.as_ref().ok().filter(|it| it.roster.cluster_id != roster.cluster_id)?;
+        let is_stray = match &self.reply {
+            Ok(report) => report.roster.cluster_id != roster.cluster_id,
+            // After a rotation of the CAs, a former server cannot be authenticated.
+            Err(_) => self.is_running && roster.epoch.former.contains(&self.server),
+        };
         let ServerRecord { name, address, .. } = &self.server;
-        Some(format!(
+        is_stray.then(|| format!(
             "The former server {name} at {address} runs a second cluster with other data. Stop it, \
              and then run `engram cluster join` on it."
         ))
@@ -150,7 +171,11 @@ impl Survey {
         let current =
             contacts.iter().filter(|it| saved.as_ref().is_none_or(|all| all.contains(&it.server)));
         let reports = current.filter_map(|it| it.reply.as_ref().ok());
-        let reports = reports.filter(|it| !it.roster.servers.is_empty());
+        let is_related = |roster: &Roster| {
+            roster.has_former(own)
+                || saved.as_ref().is_none_or(|it| it.cluster_id == roster.cluster_id)
+        };
+        let reports = reports.filter(|it| !it.roster.servers.is_empty() && is_related(&it.roster));
         let newest =
             reports.max_by_key(|it| (it.roster.epoch.revision, it.is_leader, it.applied_index));
         let roster = newest.map(|it| it.roster.clone()).or(saved).with_context(|| {
@@ -178,6 +203,10 @@ impl Survey {
     /// Returns whether a server follows or is a leader. The leader may be unreachable from here.
     pub(super) fn has_quorum(&self) -> bool {
         self.voters().filter_map(Contact::report).any(|it| it.has_leader)
+    }
+
+    pub(super) fn setting_problems(&self) -> impl Iterator<Item = &String> {
+        self.voters().filter_map(Contact::report).flat_map(|it| &it.setting_problems)
     }
 
     /// Returns the servers that serve clients, with the leader first.

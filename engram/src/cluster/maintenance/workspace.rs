@@ -63,7 +63,7 @@ impl Workspace {
         let mut staged = LocalServer { folder: ServerFolder(self.path.join("staging")), state };
         private_file::make_folder(&staged.folder.0)?;
         keyring.save(&staged.folder.0)?;
-        ServerParts::check(&mut staged)?;
+        ServerParts::read(&mut staged)?;
         staged.save().map(|()| staged)
     }
 

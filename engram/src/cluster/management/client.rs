@@ -50,6 +50,11 @@ pub(crate) async fn call_pinned<T: DeserializeOwned>(
     call: &str,
     body: Value,
 ) -> Result<T> {
+    exchange(connect_pinned(address, ca_digest).await?, call, body).await
+}
+
+/// Connects to a server, and verifies that its peer CA has this digest.
+pub(crate) async fn connect_pinned(address: &str, ca_digest: &str) -> Result<TlsStream<TcpStream>> {
     let tls = build_tls(ServerTrust::anyone(Arc::new(default_provider())))?.with_no_client_auth();
     let socket = connect(address).await.with_context(|| format!("cannot reach {address}"))?;
     let stream = start_tls(socket, JOIN_BYTE, tls).await;
@@ -57,7 +62,7 @@ pub(crate) async fn call_pinned<T: DeserializeOwned>(
         format!("{address} is not the API port of a running server of `engram cluster`")
     })?;
     verify_pinned(stream.get_ref().1.peer_certificates().unwrap_or_default(), ca_digest)?;
-    exchange(stream, call, body).await
+    Ok(stream)
 }
 
 /// Opens a TCP connection, with a timeout.

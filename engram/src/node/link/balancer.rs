@@ -152,7 +152,7 @@ impl Balancer {
     }
 }
 
-pub(super) fn host_and_port(url: &str) -> (String, u16) {
+pub(in crate::node) fn host_and_port(url: &str) -> (String, u16) {
     let url: Uri = url.parse().unwrap_or_default();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     (host.to_owned(), url.port_u16().unwrap_or(443))

@@ -23,6 +23,7 @@ use super::certificates::{self, copies_user, kubelet_user};
 use super::enrolment::{DIRECT_KUBECONFIG, KUBECONFIG};
 use super::host::NodeHost;
 use super::supervisor::ProgramControl;
+pub(super) use balancer::host_and_port;
 use balancer::{Balancer, ProbeResult};
 pub(super) use servers::KnownServers;
 use servers::url_of;

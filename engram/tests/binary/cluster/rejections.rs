@@ -116,3 +116,17 @@ async fn existing_files_are_neither_overwritten_nor_replaced_by_an_empty_store()
         server.fails(line, "the store's data is missing").await;
     }
 }
+
+#[tokio::test]
+async fn join_is_rejected_while_the_store_is_over_its_quota() {
+    let [first] = start_cluster("--store-only --store-arg=quota-backend-bytes=200000").await;
+    let (join, before) = (first.invite().await, read_membership(&first).await);
+    let put = format!("put key {}", "x".repeat(100_000));
+    wait_until("the alarm", async || {
+        first.ctl_as("store-admin.pem", &put).await;
+        first.ctl("alarm list").await.contains("NOSPACE")
+    })
+    .await;
+    assert_rejected(&TestServer::new("s2"), &join, "the alarm NOSPACE").await;
+    assert_eq!(read_membership(&first).await, before);
+}

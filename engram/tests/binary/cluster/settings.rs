@@ -64,6 +64,8 @@ async fn mistakes_in_the_configuration_file_are_named() {
     let server = TestServer::new("s1");
     for (text, message) in [
         ("Store_Only: true", "did you mean store-only?"),
+        ("token: abc", "pass it on the command line"),
+        ("store-arg: peer-cert-allowed-cn=x", "manages --peer-cert-allowed-cn"),
         ("node: maybe", "node must be true or false"),
         ("tls-san:", r#"the key "tls-san" has an empty value"#),
         ("name: 010", "quote its value"),
@@ -74,4 +76,37 @@ async fn mistakes_in_the_configuration_file_are_named() {
         fs::write(server.home.path().join("c.yaml"), text).expect("written");
         server.fails(&format!("init --config c.yaml {}", server.flags()), message).await;
     }
+}
+
+#[tokio::test]
+async fn mistake_in_the_file_of_a_running_server_is_reported_and_allows_a_backup() {
+    let mut server = TestServer::new("s1");
+    let path = server.home.path().join("c.yaml");
+    fs::write(&path, "store-only: true").expect("written");
+    server.start(&format!("init --config c.yaml {}", server.flags())).await;
+    fs::write(&path, "tls-sann: [a]").expect("written");
+    server.fails("status", "s1 would not start again").await;
+    server.fails("status -o json", r#""upgrade_next": null"#).await;
+    assert!(server.ok("backup saved").await.contains("lacks the configuration file"));
+}
+
+#[tokio::test]
+async fn server_keeps_running_if_its_machine_cannot_be_a_node() {
+    let mut server = TestServer::new("s1");
+    let (path, init) =
+        (server.home.path().join("c.yaml"), format!("init --config c.yaml {}", server.flags()));
+    fs::write(&path, "").expect("written");
+    server.start(&init).await;
+    server.stop().await;
+    // No node can have the server's loopback address, whatever is installed.
+    fs::write(&path, "node: true").expect("written");
+    assert_eq!(server.run(&init).await.0, 1);
+    server.spawn("run");
+    wait_until("the error", async || {
+        assert!(!server.has_exited());
+        server.read("stderr").contains("its node must start again")
+    })
+    .await;
+    server.ctl("put key value").await;
+    server.stop().await;
 }

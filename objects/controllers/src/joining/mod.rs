@@ -25,4 +25,5 @@ pub use credential::CredentialFiles;
 pub use discovery::discover;
 pub use join_approver::JOIN_KEY_ANNOTATION;
 pub use node_watch::{NodeSummary, NodeWatch};
+pub use serving_approver::is_reserved_name;
 pub use token::JoinToken;

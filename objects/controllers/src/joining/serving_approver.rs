@@ -93,18 +93,29 @@ async fn decide(
     if request.names.iter().all(|wanted| names.allow(wanted, node, &nodes)) {
         return approve(&context.client, &object, "The names are the node's own.").await;
     }
-    if names.machines.contains(&node.name) && names.own_node.is_none_or(|own| own.name != name) {
+    if names.machines.contains(&node.name)
+        && names.own_node.as_ref().is_none_or(|own| own.name != name)
+    {
         // Each server decides for its own node.
         return Ok(Some(RECHECK_INTERVAL));
     }
+    let advice = match names.has_name(name) {
+        true => "the API servers use that name, so join with another --node-name",
+        false => "delete the other node with that address, or use `kubectl certificate approve`",
+    };
     let message = format!(
-        "the signing request {} has a name or address that is not this node's alone: delete the \
-         other node with that address, or use `kubectl certificate approve`",
+        "the signing request {} has a name or address that is not this node's alone: {advice}",
         key.name
     );
     let recorder = context.recorder(COMPONENT);
     recorder.record(node_reference(name), Severity::Warning, "CertificatePending", message);
     Ok(Some(RECHECK_INTERVAL))
+}
+
+/// Returns whether this name stands for an API server or a Service in every cluster.
+pub fn is_reserved_name(name: &str) -> bool {
+    ["localhost", "kubernetes", "kubernetes.default"].contains(&name)
+        || name.split('.').skip(2).any(|label| label == "svc")
 }
 
 impl NodeNames {
@@ -158,8 +169,7 @@ impl ServerNames {
     fn has_name(&self, name: &str) -> bool {
         let wildcard = format!("*.{}", name.split_once('.').unwrap_or_default().1);
         let mut hosts = self.hosts.iter().chain(&self.machines).map(|it| it.to_lowercase());
-        ["localhost", "kubernetes", "kubernetes.default"].contains(&name)
-            || name.split('.').skip(2).any(|label| label == "svc")
+        is_reserved_name(name)
             || hosts.any(|host| [name, &wildcard].contains(&host.trim_end_matches('.')))
     }
 

@@ -94,6 +94,8 @@ async fn users_and_applications_get_no_access_to_kubernetes_unless_it_is_granted
     ] {
         server.fails(line, message).await;
     }
+    let text = server.ok("kubeconfig bob --group=a,b --server=https://lb.example:6443").await;
+    assert!(text.contains("is one group") && text.contains("certificate lacks lb.example"));
     let changes = async {
         for flag in ["--prefix=/app/", "--revoke"].repeat(5) {
             server.ok(&format!("credentials app {flag}")).await;

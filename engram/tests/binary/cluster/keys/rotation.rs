@@ -35,6 +35,8 @@ async fn rotate_cas([one, two]: &[TestServer; 2]) {
     one.kubectl().ok("delete node down").await;
     let old_user = kubectl_with(one, "old", &one.ok("kubeconfig ann").await);
     one.ok("credentials shop --prefix=/shop/").await;
+    one.ok("token node").await;
+    one.kubectl().ok("-n kube-system create secret generic kept").await;
     let old_ca = one.read("cluster/pki/kubernetes-ca.crt");
     one.fails("rotate ca", "the kubeconfig of ann").await;
     assert_eq!(generation(one), 1);
@@ -48,6 +50,8 @@ async fn rotate_cas([one, two]: &[TestServer; 2]) {
     let plan = two.ok("rotate ca --yes").await;
     assert!(plan.contains("credentials of shop") && !plan.contains("of ann"), "{plan}");
 
+    assert!(!one.kubectl().ok("-n kube-system get secrets").await.contains("bootstrap-token"));
+    one.kubectl().ok("-n kube-system get secret kept").await;
     assert_ne!(old_user.run("auth whoami").await.0, 0);
     wait_until("the end of the connection", async || {
         shop.get("/version").await.starts_with("closed")

@@ -123,3 +123,54 @@ async fn a_backup_from_a_rotation_restores_secrets_and_credentials_on_another_ma
     wait_until("the log entry", async || new.read("stderr").contains(report)).await;
     assert_status_shows(&new, &["degraded", report]).await;
 }
+
+#[tokio::test]
+async fn restore_on_an_empty_disk_does_not_stop_servers_that_the_backup_lacks() {
+    let [mut first] = start_store().await;
+    first.ok("backup early").await;
+    let mut others = ["s2", "s3"].map(TestServer::new);
+    for server in &mut others {
+        server.start(&format!("{} {}", first.invite().await, server.flags())).await;
+    }
+    let [second, _third] = &mut others;
+    second.ctl("put a 1").await;
+    first.kill().await;
+    fs::remove_dir_all(first.folder()).expect("removed");
+    first.start(&format!("restore early --yes {}", first.flags())).await;
+    wait_until("the log entry", async || {
+        assert!(!second.has_exited());
+        second.read("stderr").contains("runs a second cluster")
+    })
+    .await;
+    wait_for_status(second, 3, 2).await;
+    first.stop().await;
+    first.start(&format!("{} --replace s1 --yes", second.invite().await)).await;
+    assert_eq!(get(&first, "a").await, "1");
+}
+
+#[tokio::test]
+async fn restore_revives_no_join_token() {
+    let ([server], second) = (start_store().await, TestServer::new("s2"));
+    let join = format!("{} {} --dry-run", server.invite().await, second.flags());
+    server.ok("backup saved").await;
+    server.ok("restore saved --yes").await;
+    second.fails(&join, "the token is wrong").await;
+}
+
+#[tokio::test]
+async fn plan_of_a_restore_points_out_the_backup_of_another_cluster() {
+    let ([mut other], [server]) = (start_store().await, start_store().await);
+    other.ok("backup saved").await;
+    other.stop().await;
+    let restore = format!("restore {}/saved --dry-run", other.home.path().display());
+    assert!(server.ok(&restore).await.contains("ANOTHER cluster"));
+    assert!(!other.ok(&restore).await.contains("ANOTHER cluster"));
+}
+
+#[tokio::test]
+async fn backup_without_a_quorum_is_saved_but_fails() {
+    let [first, mut second] = start_store().await;
+    second.kill().await;
+    let (code, text) = first.run("backup saved").await;
+    assert!(code == 4 && text.contains("Saved"), "{text}");
+}

@@ -66,3 +66,23 @@ async fn only_a_dead_server_is_replaced_and_its_old_machine_cannot_return() {
     assert!(!new.start(&replace).await.contains("Plan"));
     assert_eq!(wait_for_status(&first, 0, 3).await["voters"], 3);
 }
+
+#[tokio::test]
+async fn deleting_all_keys_does_not_hide_any_server() {
+    let [first, _second, mut third] = start_store().await;
+    third.stop().await;
+    first.ctl("del / --prefix").await;
+    first.fails("recover --dry-run", "quorum").await;
+    first.fails("rotate ca --yes", "nothing was changed").await;
+    let list = "get --prefix --keys-only /engram/cluster/servers/";
+    wait_until("the records", async || first.ctl(list).await.matches("/servers/").count() == 3)
+        .await;
+    assert_eq!(wait_for_status(&first, 3, 2).await["servers"][2]["state"], "down");
+}
+
+#[tokio::test]
+async fn status_reports_a_store_without_authentication() {
+    let [server] = start_store().await;
+    server.ctl("auth disable").await;
+    assert_status_shows(&server, &["degraded", "engram ctl auth enable"]).await;
+}

@@ -66,3 +66,20 @@ async fn server_that_dies_as_soon_as_it_is_ready_can_recover_the_cluster() {
     tokio::join!(second.kill(), first.kill());
     assert!(second.ok("recover --dry-run").await.contains("Make s2 the only server"));
 }
+
+#[tokio::test]
+async fn former_server_with_old_cas_is_reported_and_rejoins_after_a_confirmation() {
+    let [survivor, mut former] = start_store().await;
+    former.kill().await;
+    wait_for_status(&survivor, 4, 0).await;
+    survivor.ok("recover --yes").await;
+    assert!(survivor.ok("rotate ca --yes").await.contains("The former servers s2"));
+    former.spawn("run");
+    wait_for_status(&survivor, 3, 1).await;
+    assert_status_shows(&survivor, &["runs a second cluster"]).await;
+    former.kill().await;
+    let join = survivor.invite().await;
+    former.fails(&join, "belongs to another cluster or CA").await;
+    former.start(&format!("{join} --yes")).await;
+    wait_for_status(&former, 0, 2).await;
+}
