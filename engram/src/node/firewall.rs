@@ -7,6 +7,7 @@
 mod firewalld;
 mod iptables;
 mod nftables;
+mod placement;
 mod rules;
 
 use anyhow::{Context as _, Result};

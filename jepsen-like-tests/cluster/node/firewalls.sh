@@ -26,6 +26,10 @@ check_final_reject() {
 -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT
 -A INPUT -i lan -p tcp -m multiport --dports 6443,10250 -j ACCEPT
 -A INPUT -m comment --comment "everything else" -j REJECT
+-N FLOOD
+-A FLOOD -m limit --limit 1000/second --limit-burst 1000 -j RETURN
+-A FLOOD -j DROP
+-A FORWARD -m conntrack --ctstate NEW -j FLOOD
 -A FORWARD -d 192.0.2.2 -p icmp -j DROP
 -A FORWARD -j REJECT
 COMMIT
@@ -61,8 +65,11 @@ table inet filter {
     iifname lan tcp dport { 6443, 10250 } accept
     $1
   }
+  chain flood { limit rate 1000/second burst 1000 packets return; drop; }
   chain forward {
     type filter hook forward priority filter; policy accept;
+    ct state new jump flood
+    ip daddr 192.0.2.2 ip protocol icmp drop
     counter reject
   }
 }
@@ -77,6 +84,7 @@ check_nftables() {
     load_nftables "$last"
     check_firewall "nftables after a reload that ends with $last"
   done
+  holds_now "specific rules after a rate limit still apply to pods" fails inside web-one 'ping -c1 -W2 192.0.2.2'
   nft delete table inet filter
   # Only the process that created this table can change it, and the table ends with that process.
   exec 8> >(nft --interactive >/dev/null)

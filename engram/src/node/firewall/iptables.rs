@@ -5,6 +5,7 @@ use std::fs;
 
 use anyhow::{Context as _, Result};
 
+use super::placement::{RuleEffect, RuleScope, find_catch_all};
 use super::rules::{Condition, Hook, PodTraffic, Rule, Verdict};
 use crate::node::programs::{find, run, run_line};
 
@@ -116,7 +117,7 @@ async fn write_chain(
     let mut others = list_rules(program, table, &parent).await?;
     let position = others.iter().position(|rule| *rule == jump);
     others.retain(|rule| *rule != jump);
-    match (position, find_catch_all(program, table, &others).await) {
+    match (position, find_catch_all(list_effects(program, table, &others).await)) {
         (None, None) => script += &format!("-A {parent} {jump}\n"),
         (_, Some(wanted)) if position != Some(wanted) => {
             script.extend(position.map(|_| format!("-D {parent} {jump}\n")));
@@ -127,39 +128,59 @@ async fn write_chain(
     restore(program, &(script + "COMMIT\n")).await
 }
 
-/// Returns the position of the first rule that rejects everything that earlier rules did not match.
-async fn find_catch_all(program: &str, table: &str, rules: &[String]) -> Option<usize> {
-    let rejects = |rule: &String| matches!(general_target(rule), Some("DROP" | "REJECT"));
-    for (position, rule) in rules.iter().enumerate() {
-        let is_foreign = |it: &&str| !it.starts_with("KUBE-");
-        let Some(target) = general_target(rule).filter(is_foreign) else { continue };
-        // From these chains on, ufw logs packets as blocked.
-        let is_ufw_default = target.starts_with("ufw") && target.contains("-after-");
-        if rejects(rule)
-            || is_ufw_default
-            || list_rules(program, table, target).await.is_ok_and(|it| it.iter().any(rejects))
-        {
-            return Some(position);
-        }
+async fn list_effects(program: &str, table: &str, rules: &[String]) -> Vec<RuleEffect> {
+    let mut effects = Vec::new();
+    for rule in rules {
+        let (scope, target) = parse_rule(rule);
+        effects.push(match find_own_effect(scope, target) {
+            Some(effect) => effect,
+            None if scope == RuleScope::Specific => RuleEffect::Rejects(scope),
+            None => {
+                let chain = list_rules(program, table, target).await.unwrap_or_default();
+                let chain = chain.iter().map(|rule| parse_rule(rule));
+                RuleEffect::of_jump(
+                    scope,
+                    chain.filter_map(|(scope, to)| find_own_effect(scope, to)),
+                )
+            }
+        });
     }
-    None
+    effects
 }
 
-/// Returns the target of a rule that matches new connections at any address, port and interface.
-fn general_target(rule: &str) -> Option<&str> {
-    // Every second part is a quoted comment.
-    let mut words = rule.split('"').step_by(2).flat_map(str::split_whitespace);
-    loop {
-        match words.next()? {
-            "-j" | "-g" => return words.next(),
-            "--state" | "--ctstate" if words.next()?.contains("NEW") => {}
-            "-p" if matches!(words.next()?, "tcp" | "udp") => {}
-            "--pkt-type" if words.next()? == "unicast" => {}
-            "-m" | "--comment" | "--limit" | "--limit-burst" => {}
-            word if word.starts_with(['-', '!']) => return None,
-            _ => {}
+/// Returns the effect of a rule, unless that depends on the rules of its target.
+fn find_own_effect(scope: RuleScope, target: &str) -> Option<RuleEffect> {
+    match target {
+        "DROP" | "REJECT" => Some(RuleEffect::Rejects(scope)),
+        "RETURN" => Some(RuleEffect::Returns(scope)),
+        "" | "ACCEPT" | "LOG" | "NFLOG" => Some(RuleEffect::Harmless),
+        _ if target.starts_with("KUBE-") => Some(RuleEffect::Harmless),
+        // From these chains on, ufw logs packets as blocked.
+        _ if target.starts_with("ufw") && target.contains("-after-") => {
+            Some(RuleEffect::Rejects(scope))
         }
+        _ => None,
     }
+}
+
+/// Returns the scope of a rule, and its target, which may be empty.
+fn parse_rule(rule: &str) -> (RuleScope, &str) {
+    // Every second part is a quoted comment.
+    let mut words = rule.split('"').step_by(2).flat_map(str::split_whitespace).peekable();
+    let mut scope = RuleScope::All;
+    while let Some(word) = words.next() {
+        scope = scope.min(match (word, words.peek().copied().unwrap_or_default()) {
+            ("-j" | "-g", target) => return (scope, target),
+            ("--state" | "--ctstate", states) if states.contains("NEW") => RuleScope::General,
+            ("-p", "tcp" | "udp")
+            | ("--pkt-type", "unicast")
+            | ("--limit" | "--limit-burst", _) => RuleScope::General,
+            ("-m" | "--comment", _) => RuleScope::All,
+            _ if word.starts_with(['-', '!']) => RuleScope::Specific,
+            _ => RuleScope::All,
+        });
+    }
+    (scope, "")
 }
 
 async fn peer_chains(traffic: &PodTraffic) -> String {

@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use super::placement::{RuleEffect, RuleScope, find_catch_all};
 use super::rules::{Condition, Hook, PodTraffic, Rule, Verdict};
 use crate::node::programs::{run, run_line};
 
@@ -80,10 +81,15 @@ pub(super) async fn open(traffic: &PodTraffic) -> Result<()> {
 async fn open_chain(chain: &Chain, openings: &[Rule]) -> Result<()> {
     let (table, parent) = (chain.table_path(), &chain.name);
     let rules: Vec<ListedRule> = list(&format!("table {table}"), "rule").await?;
-    let rejects_all =
-        |name: &str| rules.iter().any(|rule| rule.chain == name && rule.rejects_all());
     let own: Vec<&ListedRule> = rules.iter().filter(|rule| rule.chain == *parent).collect();
-    let catch_all = own.iter().find(|it| it.rejects_all() || it.target().is_some_and(rejects_all));
+    let effects = own.iter().map(|rule| match rule.target() {
+        Some(name) => {
+            let chain = rules.iter().filter(|it| it.chain == name);
+            RuleEffect::of_jump(rule.scope(), chain.map(ListedRule::effect))
+        }
+        None => rule.effect(),
+    });
+    let catch_all = find_catch_all(effects).and_then(|position| own.get(position));
     let command = match catch_all {
         Some(rule) => format!("insert rule {table} {parent} position {}", rule.handle),
         None if chain.policy == "drop" => format!("add rule {table} {parent}"),
@@ -151,38 +157,44 @@ struct ListedRule {
 }
 
 impl ListedRule {
-    /// Returns the first verdict or specific condition, with its argument.
-    fn first_statement(&self) -> Option<(&str, &Value)> {
-        let mut statements = self.expr.iter().flatten().map(|(name, it)| (name.as_str(), it));
-        statements.find(|(name, argument)| !is_general(name, argument))
+    fn scope(&self) -> RuleScope {
+        let scopes = self.expr.iter().flatten().map(|(name, argument)| scope_of(name, argument));
+        scopes.min().unwrap_or(RuleScope::All)
     }
 
-    fn rejects_all(&self) -> bool {
-        matches!(self.first_statement(), Some(("drop" | "reject", _)))
+    fn effect(&self) -> RuleEffect {
+        match self.expr.iter().flat_map(Map::keys).next_back().map(String::as_str) {
+            Some("drop" | "reject" | "vmap") => RuleEffect::Rejects(self.scope()),
+            Some("return") => RuleEffect::Returns(self.scope()),
+            _ => RuleEffect::Harmless,
+        }
     }
 
-    /// Returns the chain to which the rule sends all packets.
+    /// Returns the chain to which the rule jumps.
     fn target(&self) -> Option<&str> {
-        self.first_statement()?.1.get("target")?.as_str()
+        self.expr.last()?.values().next()?.get("target")?.as_str()
     }
 }
 
-/// Returns whether new connections pass a statement, whatever their addresses and ports.
-fn is_general(statement: &str, argument: &Value) -> bool {
+/// Returns the packets that one statement of a rule lets through.
+fn scope_of(statement: &str, argument: &Value) -> RuleScope {
     let text = |path: &str| argument.pointer(path).and_then(Value::as_str);
     let values = argument.get("right").map(Value::to_string).unwrap_or_default();
     let includes = |value: &str| values.contains(&format!("\"{value}\""));
     let field =
         ["/left/meta/key", "/left/ct/key", "/left/payload/field"].into_iter().find_map(text);
-    match (statement, field.filter(|_| text("/op") != Some("!="))) {
-        ("counter" | "log", _) => true,
+    let is_general = match (statement, field.filter(|_| text("/op") != Some("!="))) {
+        ("counter" | "log" | "drop" | "reject" | "return" | "jump" | "goto", _) => {
+            return RuleScope::All;
+        }
         // `limit rate over` applies only to a flood.
         ("limit", _) => argument.get("inv").is_none(),
         ("match", Some("l4proto" | "protocol" | "nexthdr")) => includes("tcp") || includes("udp"),
         ("match", Some("pkttype")) => includes("host"),
         ("match", Some("state")) => includes("new"),
         _ => false,
-    }
+    };
+    if is_general { RuleScope::General } else { RuleScope::Specific }
 }
 
 /// Returns all chains. A machine without nft, or a kernel without nftables, has none.
