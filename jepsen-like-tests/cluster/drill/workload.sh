@@ -88,11 +88,22 @@ check_healthy() {
   check_requests "$1" "${workers[@]}"
 }
 
+# A connection to a pod that an earlier fault has ended can fail a later request; docs/concepts/failover.md explains how.
+forget_former_pods() {
+  local worker address
+  kubectl get pods -l 'app in (web-w1, web-w2)' -o "jsonpath={range .items[*]}{.status.podIP}{'\n'}{end}" | tee -a web.all >web.now
+  sort -u web.all | { grep -vxFf web.now || true; } | while read -r address; do
+    # conntrack fails if no entry matches.
+    for worker in "${workers[@]}"; do on "$worker" conntrack -D -p tcp --reply-src "$address" --reply-port-src 80 &>/dev/null || true; done
+  done
+}
+
 # begin_fault MACHINE: from now on, the workers other than this machine must not be disturbed.
 begin_fault() {
   use_server "$(all_but "$1" "${servers[@]}" | tail -n 1)"
   mapfile -t spared < <(all_but "$1" "${workers[@]}")
   describe_workers "${spared[@]}" >spared.before
+  forget_former_pods
   mark_requests
 }
 
