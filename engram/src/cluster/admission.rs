@@ -130,7 +130,8 @@ async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPla
     check_machine(context, request, received_s).or_else(|error| reject(error.to_string()))?;
     if let Some(raised) = context.member.get().and_then(|it| it.reader().alarms().pop()) {
         return reject(format!(
-            "the store rejects writes because of the alarm {}: see `engram ctl doctor` on a server",
+            "the store rejects writes because of the alarm {}: fix its cause or remove its server, \
+             and run `engram ctl alarm disarm`",
             raised.alarm().as_str_name()
         ));
     }

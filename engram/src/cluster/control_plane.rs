@@ -72,7 +72,10 @@ pub(crate) async fn run(
         context.spawn(manifests::follow(Arc::clone(&context)));
         match &node {
             Some(flags) => start_node(&context, flags, &mut node_task).await,
-            None => stop_leftover_pods(&context.local.folder.0, HostFlags::default()).await,
+            None => {
+                let flags = HostFlags::for_address(context.local.state.server.address);
+                stop_leftover_pods(&context.local.folder.0, flags).await;
+            }
         }
         let _ = ready.send(());
     };

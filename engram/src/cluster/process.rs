@@ -30,7 +30,7 @@ use super::management::service;
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
-use crate::node::stop_leftover_pods;
+use crate::node::{HostFlags, stop_leftover_pods};
 use crate::server::wiring::{MemberProcess, Sidecar};
 use crate::system::file_limit;
 use crate::{help, logging};
@@ -115,14 +115,13 @@ pub(crate) async fn run(
         accepts_restart: true,
         ..MemberProcess::default()
     };
-    let result = tokio::task::spawn_blocking(move || process.run(config)).await?;
-    let is_removed =
-        context.member.get().is_some_and(|it| it.consensus().removed().now_or_never().is_some());
-    if is_removed || result.as_ref().err().is_none_or(anyhow::Error::is::<NeedsOperator>) {
-        stop_leftover_pods(&context.local.folder.0, node.unwrap_or_default()).await;
+    let mut result = tokio::task::spawn_blocking(move || process.run(config)).await?;
+    if context.member.get().is_some_and(|it| it.consensus().removed().now_or_never().is_some()) {
+        result = check_phase(&save_phase(&context.local.folder, ServerPhase::Removed)?);
     }
-    if is_removed {
-        return check_phase(&save_phase(&context.local.folder, ServerPhase::Removed)?);
+    if result.as_ref().err().is_none_or(anyhow::Error::is::<NeedsOperator>) {
+        let flags = node.unwrap_or(HostFlags::for_address(context.local.state.server.address));
+        stop_leftover_pods(&context.local.folder.0, flags).await;
     }
     result
 }

@@ -1,6 +1,6 @@
 //! The command line of `engram node`.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -92,6 +92,12 @@ pub(crate) struct HostFlags {
 }
 
 impl HostFlags {
+    /// Returns the default flags for a machine with this address.
+    pub(crate) fn for_address(address: IpAddr) -> Self {
+        let IpAddr::V4(v4) = address else { return Self::default() };
+        Self { node_ip: Some(NodeAddresses { v4, v6: None }), ..Self::default() }
+    }
+
     /// Returns the node's name and address, if the flags set both.
     pub(crate) fn own_node(&self) -> Option<OwnNode> {
         Some(OwnNode { name: self.node_name.clone()?, address: self.node_ip?.v4.into() })

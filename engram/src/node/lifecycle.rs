@@ -25,6 +25,7 @@ use crate::help;
 use crate::system::{service, signals};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const RUNTIME_START_TIMEOUT: Duration = Duration::from_secs(30);
 const EXITS_MAX: usize = 16;
 
 /// A node that runs in the background.
@@ -128,7 +129,8 @@ async fn clear_leftovers(host: &NodeHost) -> Result<()> {
     let (sender, exits) = mpsc::channel(EXITS_MAX);
     let mut runtime = Supervisor::new(sender);
     runtime.start(host, super::runtime::configure(host).await?);
-    while exits.is_empty() && !containers::is_listening().await {
+    let deadline = Instant::now() + RUNTIME_START_TIMEOUT;
+    while exits.is_empty() && Instant::now() < deadline && !containers::is_listening().await {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     clear_machine(host, runtime, true).await

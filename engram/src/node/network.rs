@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use super::firewall::{self, PodTraffic};
 use super::host::{NodeHost, RUN_FOLDER, write_private};
 use super::programs::run_line;
+use super::ranges::RangeList;
 use super::routes::{ClusterRanges, Routes};
 pub(super) use keeper::NetworkKeeper;
 pub(crate) use server::route_to_pods;
@@ -26,6 +27,8 @@ pub(super) const TUNNEL: &str = "engram-vxlan";
 /// it open, and VXLAN networks on the standard port 4789 are not disturbed.
 pub(super) const TUNNEL_PORT: u16 = 8472;
 pub(super) const CNI_FOLDER: &str = "/run/engram/cni";
+/// The file with the ranges from which the running pods have their addresses.
+const RANGES_FILE: &str = "/run/engram/pod-ranges";
 /// The address on which each node's CoreDNS listens. Compat: this is the usual address of
 /// Kubernetes' node-local DNS.
 pub(super) const DNS_ADDRESS: &str = "169.254.20.10";
@@ -106,16 +109,14 @@ impl PodNetwork {
     }
 
     async fn configure_plugins(&self) -> Result<()> {
-        let path = format!("{CNI_FOLDER}/engram.conflist");
-        let earlier = fs::read_to_string(&path);
-        write_private(&path, &self.plugins().to_string())?;
+        write_private(&format!("{CNI_FOLDER}/engram.conflist"), &self.plugins().to_string())?;
+        let ranges = RangeList(self.own.clone()).to_string();
         // A Node that was deleted and registered again has new ranges.
-        if earlier.is_ok_and(|text| self.own.iter().any(|it| !text.contains(&format!("\"{it}\""))))
-        {
+        if fs::read_to_string(RANGES_FILE).is_ok_and(|earlier| earlier != ranges) {
             tracing::warn!("restarting all pods, because the node has a new pod range");
             super::containers::restart_all().await?;
         }
-        Ok(())
+        write_private(RANGES_FILE, &ranges)
     }
 
     async fn connect_tunnel(&self, traffic: &PodTraffic) -> Result<()> {

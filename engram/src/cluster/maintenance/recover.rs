@@ -98,6 +98,11 @@ fn check(local: &LocalServer, survey: &Survey) -> Result<String> {
         !survey.has_quorum(),
         "the cluster has a quorum, and needs no recovery: `engram cluster status` shows what to do"
     );
+    let is_later =
+        |it: &&Contact| it.reply.as_ref().is_ok_and(|it| it.roster.supersedes(&survey.roster));
+    if let Some(Contact { server, .. }) = survey.contacts.iter().find(is_later) {
+        bail!("{} has been recovered or restored already: join it, or stop it first", server.name);
+    }
     let others: Vec<_> =
         survey.voters().filter(|it| it.is_running && it.server.id != own.id).collect();
     let (alive, voters) =

@@ -123,6 +123,9 @@ pub(super) async fn remove_server(
     // Order: the members are read first. While the record is this server's, so is the member.
     let (members, servers) = (store.members().await?, store.servers().await?);
     if servers.iter().all(|it| it.id != server.id) {
+        let has_successor = servers.iter().any(|it| it.peer_url() == server.peer_url());
+        let votes = find_member(&members, server).is_some_and(|it| !it.is_learner);
+        ensure!(has_successor || !votes, "the record of {} has been deleted", server.name);
         return Ok(());
     }
     if let Some(member) = find_member(&members, server) {

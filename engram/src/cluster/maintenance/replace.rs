@@ -83,15 +83,15 @@ pub(crate) async fn find_membership(
     address: &str,
     token: &ServerToken,
 ) -> Membership {
-    if local.state.phase == ServerPhase::Removed || !local.folder.has_member() {
-        return Membership::LeftBehind;
-    }
     // A repeated command may have a token from before a rotation, which no server matches.
     let digests = Keyring::load(&local.folder.0).and_then(|it| it.peer_ca_digests());
     if digests.is_ok_and(|it| !it.contains(&token.ca_digest))
         && client::connect_pinned(address, &token.ca_digest).await.is_ok()
     {
         return Membership::Foreign;
+    }
+    if local.state.phase == ServerPhase::Removed || !local.folder.has_member() {
+        return Membership::LeftBehind;
     }
     let (Some(own), Ok(local)) = (Roster::load(&local.folder), local.folder.open()) else {
         return Membership::Member;
@@ -106,7 +106,7 @@ pub(crate) async fn find_membership(
     for report in contacts.iter().filter_map(|it| it.reply.as_ref().ok()) {
         let (roster, server) = (&report.roster, &local.state.server);
         let is_unlisted = report.has_leader && report.is_ready && !roster.contains(server);
-        if (roster.supersedes(&own) && roster.has_former(server))
+        if (roster.supersedes(&own) && roster.epoch.former.iter().any(|it| it.id == server.id))
             || (is_unlisted && roster.cluster_id == own.cluster_id)
         {
             return Membership::LeftBehind;

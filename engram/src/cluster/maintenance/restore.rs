@@ -74,8 +74,8 @@ impl RestoreCommand {
         }
         let roster = Roster::load(folder);
         let former = roster.iter().flat_map(Roster::with_former).chain(backup.servers.clone());
-        let former = distinct_addresses(former);
-        let contacts = Contact::make_all(&staged, former.clone()).await;
+        let contacts = contact_all(&staged, former.collect()).await;
+        let former = contacts.iter().map(|it| it.server.clone()).collect();
         let running = list_running(&contacts, present.as_ref().map(|it| &it.state.server), server)?;
 
         let mut plan = describe_plan(&backup, server, is_foreign);
@@ -96,6 +96,16 @@ impl RestoreCommand {
         workspace.commit().await?;
         start_server(folder, resumes, self.setup.foreground).await
     }
+}
+
+/// Calls the known servers, and then those that they know.
+async fn contact_all(local: &LocalServer, known: Vec<ServerRecord>) -> Vec<Contact> {
+    let mut contacts = Contact::make_all(local, distinct_addresses(known)).await;
+    let reports = contacts.iter().filter_map(|it| it.reply.as_ref().ok());
+    let mut learned = distinct_addresses(reports.flat_map(|it| it.roster.records().cloned()));
+    learned.retain(|new| contacts.iter().all(|it| it.server.api_address() != new.api_address()));
+    contacts.extend(Contact::make_all(local, learned).await);
+    contacts
 }
 
 fn describe_plan(backup: &Manifest, server: &ServerRecord, is_foreign: bool) -> Vec<String> {

@@ -140,12 +140,18 @@ impl Contact {
 
     /// Describes a server that runs outside the cluster of `roster`.
     pub(super) fn describe_stray(&self, roster: &Roster) -> Option<String> {
+        let ServerRecord { name, address, .. } = &self.server;
         let is_stray = match &self.reply {
+            Ok(report) if report.roster.supersedes(roster) => {
+                return Some(format!(
+                    "{name} at {address} runs a second cluster, from a later recovery or restore. \
+                     Stop the servers of one cluster, and join them to the other."
+                ));
+            }
             Ok(report) => report.roster.cluster_id != roster.cluster_id,
             // After a rotation of the CAs, a former server cannot be authenticated.
             Err(_) => self.is_running && roster.epoch.former.contains(&self.server),
         };
-        let ServerRecord { name, address, .. } = &self.server;
         is_stray.then(|| format!(
             "The former server {name} at {address} runs a second cluster with other data. Stop it, \
              and then run `engram cluster join` on it."

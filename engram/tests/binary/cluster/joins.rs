@@ -48,8 +48,7 @@ async fn three_servers_serve_kubernetes_after_the_first_is_killed_and_after_a_fu
 async fn four_servers_join_at_once_and_a_removed_server_stays_stopped() {
     let [first, _second, _third, _fourth, mut fifth] = start_cluster("--store-only").await;
     assert_eq!(first.count_members().await, (5, 0));
-    let remove = async || first.ctl_as("store-admin.pem", "member remove s5").await.0 == 0;
-    wait_until("the removal", remove).await;
+    first.remove_member("s5").await;
     assert_eq!(fifth.wait_for_exit().await, Some(78));
     let (code, text) = fifth.run("run").await;
     assert!(code == 78 && text.contains("was removed from its cluster"), "{text}");

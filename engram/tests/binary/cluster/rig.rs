@@ -173,6 +173,15 @@ impl TestServer {
         run_to_end(command.current_dir(self.folder().join("pki"))).await
     }
 
+    /// Removes a store member, which is possible once the others have been connected for 5 s.
+    pub(crate) async fn remove_member(&self, name: &str) {
+        wait_until("the removal", async || {
+            self.ctl_as("store-admin.pem", &format!("member remove {name}")).await;
+            !self.ctl("member list -w json").await.contains(&format!("{name:?}"))
+        })
+        .await;
+    }
+
     /// Returns the numbers of voters and of learners.
     pub(crate) async fn count_members(&self) -> (usize, usize) {
         let list = self.ctl("member list -w json").await;

@@ -132,7 +132,7 @@ async fn restore_on_an_empty_disk_does_not_stop_servers_that_the_backup_lacks() 
     for server in &mut others {
         server.start(&format!("{} {}", first.invite().await, server.flags())).await;
     }
-    let [second, _third] = &mut others;
+    let [second, third] = &mut others;
     second.ctl("put a 1").await;
     first.kill().await;
     fs::remove_dir_all(first.folder()).expect("removed");
@@ -143,6 +143,10 @@ async fn restore_on_an_empty_disk_does_not_stop_servers_that_the_backup_lacks() 
     })
     .await;
     wait_for_status(second, 3, 2).await;
+    third.stop().await;
+    wait_for_status(second, 4, 0).await;
+    second.fails("recover --yes", "s1 has been recovered or restored already").await;
+    third.start("run").await;
     first.stop().await;
     first.start(&format!("{} --replace s1 --yes", second.invite().await)).await;
     assert_eq!(get(&first, "a").await, "1");
@@ -173,4 +177,17 @@ async fn backup_without_a_quorum_is_saved_but_fails() {
     second.kill().await;
     let (code, text) = first.run("backup saved").await;
     assert!(code == 4 && text.contains("Saved"), "{text}");
+}
+
+#[tokio::test]
+async fn restore_stops_a_server_that_only_the_other_servers_know() {
+    let [mut first, second] = start_store().await;
+    first.ok("backup saved").await;
+    let (roster, mut third) = (first.read("cluster/store/roster.json"), TestServer::new("s3"));
+    third.start(&format!("{} {}", second.invite().await, third.flags())).await;
+    first.stop().await;
+    // This is the roster of a server that was down during the join.
+    fs::write(first.folder().join("store/roster.json"), roster).expect("written");
+    assert!(first.start("restore saved --yes").await.contains("Stop s2, s3."));
+    assert_eq!(third.wait_for_exit().await, LEFT);
 }

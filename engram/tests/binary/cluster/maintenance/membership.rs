@@ -25,11 +25,7 @@ async fn removal_never_costs_the_quorum_and_works_for_the_leader_itself_and_dead
     assert_eq!(last.count_members().await, (3, 0));
 
     // A removal that was killed after its first step has removed only the store member.
-    let remove_member = format!("member remove {}", dead.name);
-    wait_until("the members to have been connected for long enough", async || {
-        last.ctl_as("store-admin.pem", &remove_member).await.0 == 0
-    })
-    .await;
+    last.remove_member(&dead.name).await;
     assert_status_shows(last, &[&format!("The removal of {} is unfinished", dead.name)]).await;
     last.ok(&format!("{remove_dead} --yes")).await;
     assert!(last.ok(&remove_dead).await.contains("already been removed"));
