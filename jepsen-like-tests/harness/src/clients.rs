@@ -182,6 +182,7 @@ async fn run_against(
     let mut server = process::cluster(programs, kind, &folder, 1, &[])?.remove(0);
     server.start()?;
     server.ready().await?;
+    server.wait_for_storage_version().await?;
     drive(&server, &folder, library, home).await.with_context(|| server.tail())
 }
 

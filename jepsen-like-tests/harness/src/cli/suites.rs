@@ -270,6 +270,7 @@ async fn compare_ctl(programs: &Programs) -> Result<()> {
                 process::cluster(programs, ServerKind::Etcd, &folder, 1, &unsynced)?.remove(0);
             member.start()?;
             member.ready().await?;
+            member.wait_for_storage_version().await?;
             members.push(member);
         }
         let etcdctl_side = (etcdctl.as_path(), members[0].client_url());

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
-use bytes::Bytes;
 use prost::Message as _;
 use proto::etcdserverpb::{PutRequest, StatusResponse};
 use tokio::time::timeout;
@@ -174,7 +173,8 @@ async fn send_to_both(peers: &mut [DiffPeer; 2], turn: &Turn) -> Result<Option<[
         }
         step if step.rpc() == "etcdserverpb.Maintenance/Status" => {
             let early = |response: &DiffResponse| {
-                response.message.as_ref().is_some_and(has_stale_storage_version)
+                let status = response.message.clone().map(StatusResponse::decode);
+                status.is_some_and(|it| process::has_stale_storage_version(&it.unwrap_or_default()))
             };
             return send_until_settled(peers, turn, early).await.map(Some);
         }
@@ -214,14 +214,6 @@ async fn take_settled(
         response = peer.take(turn).await?;
     }
     Ok(response)
-}
-
-/// Returns whether the status reports a storage version that does not yet match the server's
-/// version.
-fn has_stale_storage_version(status: &Bytes) -> bool {
-    let status = StatusResponse::decode(status.clone()).unwrap_or_default();
-    let written = status.storage_version.rsplit_once('.').map_or("", |(minor, _)| minor);
-    written.is_empty() || !status.version.starts_with(written)
 }
 
 /// Waits until both servers have delivered all watch events, then compares each watch.

@@ -52,6 +52,7 @@ pub async fn run(
 /// Builds one side of the comparison: the etcdctl environment for a member, and a normalizer that
 /// masks the member's IDs and URLs.
 async fn transcript_side(member: &Member, folder: std::path::PathBuf) -> Result<TranscriptSide> {
+    member.wait_for_storage_version().await?;
     let mut client = ClusterClient::new(dial(member.client_url()).await?);
     let list = client.member_list(MemberListRequest::default()).await?.into_inner();
     let header = list.header.context("a member list without a header")?;

@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use programs::Process;
-use proto::etcdserverpb::RangeRequest;
+use proto::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
 use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
+use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::{Channel, Endpoint};
 
 use self::machine::Machine;
@@ -133,6 +134,19 @@ impl Member {
         }
     }
 
+    /// Waits until the status can be compared. A new etcd reports an old storage version at first.
+    pub async fn wait_for_storage_version(&self) -> Result<()> {
+        let deadline = Instant::now() + READY_DEADLINE;
+        let mut client = MaintenanceClient::new(dial(&self.client_url).await?);
+        while has_stale_storage_version(client.status(StatusRequest {}).await?.get_ref()) {
+            if Instant::now() > deadline {
+                bail!("{} keeps an old storage version", self.client_url);
+            }
+            crate::pause::pause(POLL).await;
+        }
+        Ok(())
+    }
+
     /// Returns the exit status if the process has exited on its own.
     pub fn status(&mut self) -> Result<Option<std::process::ExitStatus>> {
         self.process.as_mut().ok_or_else(not_running)?.status()
@@ -189,6 +203,13 @@ impl Member {
     pub fn tail(&self) -> String {
         programs::tail(&self.log)
     }
+}
+
+/// Returns whether the status reports a storage version that does not yet match the server's
+/// version.
+pub(crate) fn has_stale_storage_version(status: &StatusResponse) -> bool {
+    let written = status.storage_version.rsplit_once('.').map_or("", |(minor, _)| minor);
+    written.is_empty() || !status.version.starts_with(written)
 }
 
 fn not_running() -> anyhow::Error {
