@@ -25,12 +25,8 @@ const TRIGGER_TIME: &str = "metadata.annotations[endpoints.kubernetes.io/last-ch
 
 /// The reasons of events that report a failed write. Such an event is ignored only if its message
 /// matches [`LOST_RACES`].
-const FAILED_WRITES: [&str; 4] = [
-    "FailedDelete",
-    "FailedToCreateEndpoint",
-    "FailedToUpdateEndpoint",
-    "FailedToUpdateEndpointSlices",
-];
+const FAILED_WRITES: [&str; 3] =
+    ["FailedToCreateEndpoint", "FailedToUpdateEndpoint", "FailedToUpdateEndpointSlices"];
 /// Lower-case fragments of the errors that a write gets when it races with another write.
 const LOST_RACES: [&str; 4] =
     ["already exists", "not found", "cannot be fulfilled", "being terminated"];
