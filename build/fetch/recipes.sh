@@ -248,15 +248,15 @@ get_last_release() {
 get_firewalls() {
   local home=$cache/firewalls package missing
   empty_folder "$home"
-  mkdir -p "$home"/root/usr/{bin,sbin,lib}
-  ln -s usr/{bin,sbin,lib} "$home/root"
+  mkdir -p "$home"/overlay/usr/{bin,sbin,lib}
+  ln -s usr/{bin,sbin,lib} "$home/overlay"
   unpack_deb "$home/package" ufw
   missing=$(apt-get install --simulate --reinstall --no-install-recommends nftables ufw firewalld dbus ethtool | awk '/^Inst/ {print $2}')
   for package in $missing; do
     unpack_deb "$home/package" "$package"
-    tar -C "$home/package" -c . | tar -C "$home/root" -x --keep-directory-symlink
+    tar -C "$home/package" -c . | tar -C "$home/overlay" -x --keep-directory-symlink
   done
-  provides "$home/root/usr/sbin/firewalld"
+  provides "$home/overlay/usr/sbin/firewalld"
 }
 
 get_prometheus() {

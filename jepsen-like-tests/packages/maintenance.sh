@@ -79,11 +79,11 @@ check_removal() {
 }
 
 check_restore() {
-  holds_now "a backup is saved" engram_on first cluster backup /root/backup
+  holds_now "a backup is saved" engram_on first cluster backup /srv/backup
   soon kubectl delete secret kept
   on first systemctl stop engram-cluster
   on first rm -r /var/lib/engram/cluster
-  holds_now "a restore on an empty disk starts the unit" prints 'ready in' engram_on first cluster restore /root/backup --yes
+  holds_now "a restore on an empty disk starts the unit" prints 'ready in' engram_on first cluster restore /srv/backup --yes
   holds_now "the Secret is back" is MQ== secret
   follows_api first restored
 }

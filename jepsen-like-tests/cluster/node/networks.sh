@@ -12,7 +12,7 @@ install_firewalls() {
     cp /etc/hosts /etc/resolv.conf /run/layers/etc/upper
     for it in usr etc; do
       mount -t overlay -o "lowerdir=$0/$it:/$it,upperdir=/run/layers/$it/upper,workdir=/run/layers/$it/work" overlay /$it
-    done' "$ENGRAM_CACHE/firewalls/root"
+    done' "$ENGRAM_CACHE/firewalls/overlay"
 }
 
 # start_web MACHINE: the pod serves its name at /, its caller's address at /cgi-bin/caller, and 4 MiB at /large.
