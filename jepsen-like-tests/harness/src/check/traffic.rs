@@ -25,7 +25,7 @@ use super::lease_clients;
 use super::site::Site;
 use super::store_order::StoreOrder;
 use super::watch_stream::prefix_range;
-use super::watches::{self, WatchEnd, WatchPlan};
+use super::watches::{self, WatchEnd, WatchGroup, WatchPlan};
 use crate::pause;
 use crate::rounds::client::{self, RoundLoad};
 use crate::rounds::lists::{ListClients, ListIsolation};
@@ -34,8 +34,6 @@ use crate::rounds::lists::{ListClients, ListIsolation};
 const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
 /// The maximum number of revisions by which a compaction trails the latest revision.
 const COMPACTED_BEHIND_MAX: i64 = 100;
-/// How long watches may take to receive a round's last revision.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a member may take to accept a write when a round is over.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -85,7 +83,7 @@ pub(super) struct Traffic {
     order: Arc<StoreOrder>,
     clients: Vec<JoinHandle<Vec<Operation>>>,
     list_clients: ListClients,
-    observers: Vec<JoinHandle<Vec<WatchRecord>>>,
+    observers: WatchGroup,
     opener: JoinHandle<Vec<JoinHandle<Vec<WatchRecord>>>>,
     leases: Vec<JoinHandle<Option<LeaseRecord>>>,
     compactor: Option<JoinHandle<u64>>,
@@ -117,8 +115,7 @@ impl Traffic {
             reads_slowly: false,
             order: Some(Arc::clone(&order)),
         };
-        let observers =
-            sites.iter().map(|site| tokio::spawn(observer(site).follow(ends.clone()))).collect();
+        let observers = WatchGroup::start(sites.iter().map(observer));
         let random = (clock, seed ^ (round << 8));
         let opener =
             watches::open_many(sites.clone(), Arc::clone(&load), Arc::clone(&order), random, ends);
@@ -161,20 +158,10 @@ impl Traffic {
             Some(compactor) => compactor.await?,
             None => 0,
         };
-        let mut tasks = self.observers;
-        tasks.extend(self.opener.await?);
+        let opened = WatchGroup { tasks: self.opener.await?, end: self.end };
         let settled = format!("{}settled", self.load.prefix());
         let last_revision = write_through_all(&self.sites, &settled).await?;
-        self.end.send_replace(WatchEnd::AtRevision(last_revision));
-        let until = Instant::now() + WATCH_TIMEOUT;
-        while Instant::now() < until && tasks.iter().any(|task| !task.is_finished()) {
-            pause::pause(crate::process::POLL).await;
-        }
-        self.end.send_replace(WatchEnd::Overdue(last_revision));
-        let mut watches = Vec::new();
-        for task in tasks {
-            watches.extend(task.await?);
-        }
+        let watches = watches::finish(self.observers, opened, last_revision).await?;
         let order = self.order;
         Ok(Evidence {
             operations,

@@ -36,6 +36,8 @@ const RESPONSES_PER_PROGRESS_REQUEST: u32 = 8;
 const AHEAD_MAX: i64 = 60;
 /// The maximum number of revisions before the latest revision at which a watch may start.
 const BEHIND_MAX: i64 = 300;
+/// How long watches may take to receive a round's last revision.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// When the watches of a round end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -194,4 +196,82 @@ pub(super) async fn open_many(
         pause::pause(BETWEEN_OPENED).await;
     }
     opened
+}
+
+/// Running watches that end together.
+pub(super) struct WatchGroup {
+    pub(super) tasks: Vec<JoinHandle<Vec<WatchRecord>>>,
+    pub(super) end: watch::Sender<WatchEnd>,
+}
+
+impl WatchGroup {
+    pub(super) fn start(plans: impl Iterator<Item = WatchPlan>) -> Self {
+        let (end, ends) = watch::channel(WatchEnd::Open);
+        Self { tasks: plans.map(|plan| tokio::spawn(plan.follow(ends.clone()))).collect(), end }
+    }
+
+    /// Waits until the watches have received the revision, or are overdue.
+    async fn end_at(self, revision: i64) -> Result<Vec<WatchRecord>> {
+        self.end.send_replace(WatchEnd::AtRevision(revision));
+        let until = Instant::now() + WATCH_TIMEOUT;
+        while Instant::now() < until && self.tasks.iter().any(|task| !task.is_finished()) {
+            pause::pause(POLL).await;
+        }
+        self.end.send_replace(WatchEnd::Overdue(revision));
+        let mut records = Vec::new();
+        for task in self.tasks {
+            records.extend(task.await?);
+        }
+        Ok(records)
+    }
+}
+
+/// Ends all watches of a round, and returns their records.
+///
+/// A lease can expire after the round's last write, and a watch can receive both changes in one
+/// response. The observers, which record the store's order, therefore end last.
+pub(super) async fn finish(
+    observers: WatchGroup,
+    others: WatchGroup,
+    last_write: i64,
+) -> Result<Vec<WatchRecord>> {
+    let others = others.end_at(last_write).await?;
+    let newest = others.iter().map(WatchRecord::last_revision).fold(last_write, i64::max);
+    let mut records = observers.end_at(newest).await?;
+    records.extend(others);
+    Ok(records)
+}
+
+#[cfg(test)]
+mod tests {
+    use checkers::history::StoreChange;
+    use checkers::watch_record::ResponseRecord;
+
+    use super::*;
+
+    /// Starts a watch whose last response goes `beyond` revisions past the requested end.
+    fn watch_that_receives(beyond: i64) -> WatchGroup {
+        let (end, mut ends) = watch::channel(WatchEnd::Open);
+        let task = tokio::spawn(async move {
+            ends.changed().await.unwrap();
+            let WatchEnd::AtRevision(complete_to) = *ends.borrow() else { panic!("overdue") };
+            let revision = complete_to + beyond;
+            let change = StoreChange { revision, key: "k".into(), value: None };
+            let kind = ResponseKind::Changes(vec![change]);
+            vec![WatchRecord {
+                member: "m1".into(),
+                keys: KeyRange { from: String::new(), to: None },
+                start_revision: 1,
+                responses: vec![ResponseRecord { at_ns: 0, revision, kind }],
+                complete_to,
+            }]
+        });
+        WatchGroup { tasks: vec![task], end }
+    }
+
+    #[tokio::test]
+    async fn observers_record_a_lease_that_expires_after_the_last_write() {
+        let records = finish(watch_that_receives(0), watch_that_receives(1), 599).await.unwrap();
+        assert_eq!(Vec::from_iter(records.iter().map(WatchRecord::last_revision)), [600, 600]);
+    }
 }
