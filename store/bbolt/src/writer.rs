@@ -226,6 +226,14 @@ impl TreeLevel {
         enough.then(|| self.items.len() - kept_back)
     }
 
+    /// Returns whether more than an eighth of a page with all items but the last would be padding.
+    /// Large rows then share a page that overflows, as they do in bbolt.
+    fn wastes_space(&self) -> bool {
+        let last = self.items.last().map_or(0, |item| ELEMENT_BYTES + item.text_bytes());
+        let bytes = HEADER_BYTES + self.items.len() * ELEMENT_BYTES + self.texts.len() - last;
+        last < 16 * PAGE_BYTES && 8 * bytes < 7 * bytes.next_multiple_of(PAGE_BYTES)
+    }
+
     fn remove_first(&mut self, count: usize) {
         let bytes = self.items.drain(..count).map(|item| item.text_bytes()).sum::<usize>();
         self.texts.drain(..bytes);
@@ -262,7 +270,7 @@ impl Tree {
         self.last.clear();
         self.last.extend_from_slice(key);
         self.leaf.push(ItemKind::Row { flags }, key, value);
-        if let Some(count) = self.leaf.full_page(1) {
+        if let Some(count) = self.leaf.full_page(1).filter(|_| !self.leaf.wastes_space()) {
             let id = writer.page(LEAF, &self.leaf, count)?;
             add_child(&mut self.branches, writer, 0, self.leaf.first_key(), id)?;
             self.leaf.remove_first(count);

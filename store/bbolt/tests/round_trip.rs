@@ -155,3 +155,14 @@ fn etcds_contents_are_read_back() {
     .expect("etcd's rows");
     assert_eq!(changes, [(2, 0, false, b"kv".to_vec()), (2, 0, true, b"gone".to_vec())]);
 }
+
+#[test]
+fn padding_takes_little_of_a_file_whatever_the_size_of_its_rows() {
+    for bytes in [2100, 4200, 8300, 12_400] {
+        let rows = (0..=u8::MAX).map(|key| (vec![key], vec![key; bytes]));
+        let buckets = BTreeMap::from([(b"key".to_vec(), rows.collect())]);
+        let file = write_database(&buckets);
+        assert!(file.len() < 256 * bytes * 6 / 5, "rows of {bytes} bytes take {}", file.len());
+        assert_eq!(read(&file), buckets);
+    }
+}
