@@ -19,12 +19,13 @@ use std::ops::ControlFlow;
 use prost::Message as _;
 
 use crate::compaction_hashes::HashKv;
-use crate::engine::{Direction, Space};
+use crate::engine::Direction;
 use crate::error::StorageError;
-use crate::format::key_value;
 use crate::format::layout::{first_name, read_name};
+use crate::format::summary::RowSummary;
 use crate::index::At;
 use crate::root::Root;
+use crate::summaries::HistorySource;
 use crate::types::{Revision, RowRevision};
 
 /// etcd's name of its key-value bucket.
@@ -34,7 +35,7 @@ const BUCKET: &[u8] = b"key";
 /// compacted at `compacted`.
 pub(crate) fn hash_kv(root: &Root, revision: i64, compacted: i64) -> Result<HashKv, StorageError> {
     let mut hashing = IncrementalHash::new(root, revision, compacted);
-    hashing.step(root, usize::MAX)?;
+    hashing.step(root, HistorySource::Rows, usize::MAX)?;
     Ok(hashing.hash())
 }
 
@@ -70,28 +71,24 @@ impl IncrementalHash {
     }
 
     /// Hashes at most `rows_max` more rows, and returns whether all rows have been hashed.
-    pub(crate) fn step(&mut self, root: &Root, rows_max: usize) -> Result<bool, StorageError> {
-        let (from, end) = (self.next.clone(), first_name(self.revision.saturating_add(1)));
+    pub(crate) fn step(
+        &mut self,
+        root: &Root,
+        source: HistorySource,
+        rows_max: usize,
+    ) -> Result<bool, StorageError> {
+        let from = std::mem::take(&mut self.next);
+        let end = first_name(self.revision.saturating_add(1));
         let (mut rows, mut bytes) = (0, 0);
-        let mut read = Ok(true);
-        let mut visit = |name: &[u8], row: &[u8]| {
+        source.scan(&*root.engine, &from, Some(&end), &mut |name, row| {
             if rows == rows_max || rows_max != usize::MAX && bytes > STEP_BYTES_MAX {
                 self.next = name.to_vec();
-                read = Ok(false);
-                return ControlFlow::Break(());
+                return Ok(ControlFlow::Break(()));
             }
-            (rows, bytes) = (rows + 1, bytes + row.len());
-            match self.hash_row(root, name, row) {
-                Ok(()) => ControlFlow::Continue(()),
-                Err(error) => {
-                    read = Err(error);
-                    ControlFlow::Break(())
-                }
-            }
-        };
-        let engine = &root.engine;
-        engine.scan(Space::KeyValues, &from, Some(&end), Direction::Ascending, &mut visit)?;
-        read
+            (rows, bytes) = (rows + 1, bytes + row.length);
+            self.hash_row(root, name, &row).map(ControlFlow::Continue)
+        })?;
+        Ok(self.next.is_empty())
     }
 
     /// Returns the hash of the rows read so far.
@@ -103,28 +100,32 @@ impl IncrementalHash {
         }
     }
 
-    fn hash_row(&mut self, root: &Root, name: &[u8], row: &[u8]) -> Result<(), StorageError> {
+    fn hash_row(
+        &mut self,
+        root: &Root,
+        name: &[u8],
+        row: &RowSummary<'_>,
+    ) -> Result<(), StorageError> {
         let (at, tombstone) = read_name(name)?;
         let main = at.main.0;
         let superseded =
-            main <= self.compacted && !self.keeps_nothing && !self.is_kept(root, at, row)?;
+            main <= self.compacted && !self.keeps_nothing && !self.is_kept(root, at, row.kv.key);
         let is_tombstone_at_compaction = tombstone && main == self.compacted;
         if !(superseded || is_tombstone_at_compaction) {
-            self.crc = crc32c::crc32c_append(crc32c::crc32c_append(self.crc, name), row);
+            self.crc = row.append_to(crc32c::crc32c_append(self.crc, name));
         }
         Ok(())
     }
 
     /// Returns whether a change is a put and is its key's newest change at the hashed revision.
-    fn is_kept(&self, root: &Root, at: RowRevision, row: &[u8]) -> Result<bool, StorageError> {
-        let key = key_value::read(row)?.key;
+    fn is_kept(&self, root: &Root, at: RowRevision, key: &[u8]) -> bool {
         let state = root.index.get(key, At::Revision(Revision(self.revision)));
-        Ok(state.is_some_and(|state| state.modified == at))
+        state.is_some_and(|state| state.modified == at)
     }
 }
 
-/// The maximum number of row bytes that one hashing step reads, not counting its last row.
-const STEP_BYTES_MAX: usize = 1 << 20;
+/// The maximum number of row bytes that one hashing step covers, not counting its last row.
+const STEP_BYTES_MAX: usize = 8 << 20;
 
 fn is_empty_at(root: &Root, revision: i64) -> bool {
     let mut empty = true;

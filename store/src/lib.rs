@@ -18,6 +18,7 @@ pub mod validate;
 
 mod alarms;
 mod apply;
+mod compaction;
 mod compaction_hashes;
 mod compare;
 mod counters;
@@ -39,6 +40,7 @@ mod recent_rows;
 mod root;
 mod sizes;
 mod store;
+mod summaries;
 mod types;
 mod view;
 

@@ -16,20 +16,27 @@ use serde::de::DeserializeOwned;
 
 use crate::engine::{Checkpoint, Direction, Engine, Space};
 use crate::error::StorageError;
+use crate::format::codec;
 use crate::format::layout::{AuthRow, read_alarm_name, read_auth_name, read_lease_name, read_name};
 use crate::format::records::{
     COMPACTION_NAME, CompactionRecord, DOWNGRADE_NAME, LeaseRecord, MEMBERSHIP_NAME,
-    MembershipRecord, REMOVED_NAME, RemovedRecord, STATE_NAME, StateRecord,
+    MembershipRecord, REMOVED_NAME, RemovedRecord, STATE_NAME, SUMMARIES_NAME, StateRecord,
 };
-use crate::format::{codec, key_value};
 use crate::index::{At, HistoryRow, KeyState};
 use crate::limits::STATE_MACHINE_VERSION;
 use crate::root::{AppliedState, Root, StoredMembership};
 use crate::sizes::row_bytes;
+use crate::summaries::HistorySource;
 use crate::types::{Digest, LeaseId, LogId, MemberId, Revision, RowRevision};
 
-/// Loads the whole state from an engine.
+/// Loads the whole state from an engine, and verifies every row.
 pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
+    load(engine, true)
+}
+
+/// Loads the whole state from an engine. Without `verifies_values`, the values are read only if the
+/// summaries are outdated.
+pub(crate) fn load(engine: Arc<dyn Engine>, verifies_values: bool) -> Result<Root, StorageError> {
     let mut root = Root::empty(engine.clone());
     if let Some(record) = read_record::<StateRecord>(&*engine, STATE_NAME)? {
         if record.state_machine_version > STATE_MACHINE_VERSION {
@@ -39,6 +46,7 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
             )));
         }
         root.load_state_record(&record);
+        root.is_summarized = false;
     } else if !is_empty(&*engine)? {
         let problem = "the state row is missing: a restore or import may not have finished";
         return Err(StorageError::Damaged(problem.to_owned()));
@@ -77,6 +85,11 @@ pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
         Ok(())
     })?;
     read_users(&mut root)?;
+    root.is_summarized |= read_record(&*engine, SUMMARIES_NAME)? == Some(root.summaries_record());
+    if root.is_summarized && verifies_values {
+        let expected = HistorySource::Rows.checksum(&*engine)?;
+        root.is_summarized = HistorySource::Summaries.checksum(&*engine)? == expected;
+    }
     read_history(&mut root)?;
     Ok(root)
 }
@@ -164,12 +177,13 @@ fn read_users(root: &mut Root) -> Result<(), StorageError> {
 fn read_history(root: &mut Root) -> Result<(), StorageError> {
     let engine = root.engine.clone();
     let mut leased: Vec<(RowRevision, Bytes, LeaseId)> = Vec::new();
-    for_each_row(&*engine, Space::KeyValues, &mut |name, row| {
+    let source = if root.is_summarized { HistorySource::Summaries } else { HistorySource::Rows };
+    source.scan(&*engine, &[], None, &mut |name, row| {
         let (at, tombstone) = read_name(name)?;
-        let kv = key_value::read(row)?;
+        let kv = row.kv;
         // Compat: a restore that raised the revision leaves an empty placeholder row at that
         // revision.
-        let has_value = !tombstone && !row.is_empty();
+        let has_value = !tombstone && row.length > 0;
         if at.main.0 > root.revision || (has_value && kv.mod_revision != at.main.0) {
             return Err(StorageError::Damaged(format!(
                 "change {at} holds revision {}, the store is at {}",
@@ -184,9 +198,9 @@ fn read_history(root: &mut Root) -> Result<(), StorageError> {
         if kv.lease != 0 && !tombstone {
             leased.push((at, Bytes::copy_from_slice(kv.key), LeaseId(kv.lease)));
         }
-        root.history_bytes += row_bytes(name, row);
+        root.history_bytes += row_bytes(name, row.length);
         root.index.restore(kv.key, HistoryRow { at, state });
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     })?;
     for (at, key, lease) in leased {
         if root.index.get(&key, At::Latest).is_some_and(|state| state.modified == at) {

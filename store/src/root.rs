@@ -68,6 +68,8 @@ pub(crate) struct Root {
     pub(crate) finished: i64,
     /// The total size of the rows in the index, as `sizes::row_bytes` counts them. *Units*: bytes.
     pub(crate) history_bytes: u64,
+    /// Whether the engine has a summary of each history row, and of no other row.
+    pub(crate) is_summarized: bool,
     /// The operation counters of this process.
     pub(crate) counters: Arc<Counters>,
     /// The first corruption error that a read encountered in this engine.
@@ -85,6 +87,7 @@ impl Root {
     /// Returns the root of an empty store at revision 1.
     pub(crate) fn empty(engine: Arc<dyn Engine>) -> Self {
         Self {
+            recent_rows: Arc::new(RecentRows::new(engine.row_cache_bytes())),
             engine,
             index: KeyIndex::new(),
             leases: Leases::default(),
@@ -99,10 +102,10 @@ impl Root {
             compacted: NEVER_COMPACTED,
             finished: NEVER_COMPACTED,
             history_bytes: 0,
+            is_summarized: true,
             counters: Arc::default(),
             damage: Arc::default(),
             hashes: Arc::default(),
-            recent_rows: Arc::default(),
             state_machine_version: FIRST_STATE_MACHINE_VERSION,
             auth: AuthState::default(),
         }

@@ -3,8 +3,6 @@
 //! Invariant: the size in use depends only on the rows that exist. It does not depend on
 //! compression, or on when the engine rewrites its files.
 
-use crate::engine::{Engine, Space};
-use crate::error::StorageError;
 use crate::root::Root;
 
 /// The overhead of a row in addition to its name and value. *Units*: bytes. *Source*: bbolt's leaf
@@ -15,8 +13,6 @@ const LEASE_BYTES: u64 = 40;
 /// The size counted for metadata, so that an empty store has a non-zero size, as in etcd. *Units*:
 /// bytes.
 const METADATA_BYTES: u64 = 4096;
-/// The maximum number of rows loaded into memory at a time to measure their size.
-const MEASURED_ROWS_MAX: usize = 32;
 
 /// The size of the state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,20 +36,7 @@ impl Root {
     }
 }
 
-/// Returns the number of bytes that a history row adds to the size in use.
-pub(crate) fn row_bytes(name: &[u8], row: &[u8]) -> u64 {
-    ROW_OVERHEAD_BYTES + (name.len() + row.len()) as u64
-}
-
-/// Reads history rows to compute their total size, because the index does not store their lengths.
-pub(crate) fn measure_rows(engine: &dyn Engine, names: &[Vec<u8>]) -> Result<u64, StorageError> {
-    let mut names: Vec<&[u8]> = names.iter().map(Vec::as_slice).collect();
-    names.sort_unstable();
-    let mut bytes = 0;
-    for names in names.chunks(MEASURED_ROWS_MAX) {
-        for (name, row) in names.iter().zip(engine.multi_get(Space::KeyValues, names)?) {
-            bytes += row.map_or(0, |row| row_bytes(name, &row));
-        }
-    }
-    Ok(bytes)
+/// Returns the number of bytes that a history row of this length adds to the size in use.
+pub(crate) fn row_bytes(name: &[u8], length: usize) -> u64 {
+    ROW_OVERHEAD_BYTES + (name.len() + length) as u64
 }

@@ -13,25 +13,27 @@ use bytes::Bytes;
 use proto::log::Batch;
 
 use crate::apply::{EntryApplier, EntryEffects};
+use crate::compaction::{PhysicalCompaction, ROWS_VISITED_PER_ROW_REMOVED};
 use crate::counters::OperationCounts;
 use crate::engine::{Engine, Space, WriteBatch};
 use crate::error::StorageError;
 use crate::format::codec;
-use crate::format::layout::{put_name, tombstone_name};
 use crate::format::records::{COMPACTION_NAME, CompactionRecord};
 use crate::hash::IncrementalHash;
-use crate::index::{Compaction, DroppedRow};
 use crate::open;
 use crate::outcome::{AppliedBatch, ResponseMode};
 use crate::reader::Reader;
 use crate::root::{AppliedState, Root};
-use crate::sizes::measure_rows;
+use crate::summaries::{HistorySource, SummaryRebuild};
 use crate::types::{LogId, MemberId, Revision};
 
-/// The options of a store; currently empty. No option may change the effect of entries.
+/// The options of a store. No option may change the effect of entries.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct StoreOptions {}
+pub struct StoreOptions {
+    /// The size of the engine's files from which opening the store no longer reads and verifies
+    /// the values. `None` always verifies them. *Units*: bytes.
+    pub unverified_from_bytes: Option<u64>,
+}
 
 /// The result of one step of physical compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +45,8 @@ pub enum CompactProgress {
         /// The number of rows that this step removed.
         rows: usize,
     },
-    /// All rows that the compaction at this revision supersedes have been removed.
+    /// All rows that the compaction at this revision supersedes have been removed. A later
+    /// compaction may still be pending.
     Finished {
         /// The compacted revision.
         revision: Revision,
@@ -56,25 +59,22 @@ pub enum CompactProgress {
 pub struct Store {
     root: Arc<Root>,
     published: Arc<ArcSwap<Root>>,
-    /// The physical compaction in progress. After a restart it starts over, and finds nothing to
-    /// remove in the part that was already done.
-    compaction: Option<Compaction>,
+    compaction: PhysicalCompaction,
+    rebuild: Option<SummaryRebuild>,
     /// The hash being computed for a compaction, which must finish before rows are removed.
     hashing: Option<IncrementalHash>,
 }
-
-/// The approximate number of rows that can be hashed in the time it takes to remove one row.
-const ROWS_HASHED_PER_ROW_REMOVED: usize = 8;
 
 impl Store {
     /// Opens the state in an engine and rebuilds the key index from it.
     ///
     /// *Errors*: engine errors, and corruption such as rows that contradict each other.
-    pub fn open(engine: Arc<dyn Engine>, _options: StoreOptions) -> Result<Self, StorageError> {
-        let root = Arc::new(open::open(engine)?);
+    pub fn open(engine: Arc<dyn Engine>, options: StoreOptions) -> Result<Self, StorageError> {
+        let verifies = options.unverified_from_bytes.is_none_or(|from| engine.file_bytes() < from);
+        let root = Arc::new(open::load(engine, verifies)?);
         let published = Arc::new(ArcSwap::new(root.clone()));
-        let compaction = unfinished_compaction(&root);
-        Ok(Self { root, published, compaction, hashing: None })
+        let compaction = PhysicalCompaction::default();
+        Ok(Self { root, published, compaction, rebuild: None, hashing: None })
     }
 
     /// Switches to a new engine generation from a received snapshot. Existing readers see the new
@@ -83,7 +83,8 @@ impl Store {
     /// *Errors*: the same as [`Store::open`]. The previous generation then stays in use.
     pub fn install(&mut self, engine: Arc<dyn Engine>) -> Result<(), StorageError> {
         let root = Arc::new(Root { counters: self.root.counters.clone(), ..open::open(engine)? });
-        self.compaction = unfinished_compaction(&root);
+        self.compaction = PhysicalCompaction::default();
+        self.rebuild = None;
         self.hashing = None;
         self.publish(root);
         Ok(())
@@ -160,48 +161,50 @@ impl Store {
     /// *Units*: about `rows_max` rows are removed. A crash between steps only causes keys to be
     /// inspected again.
     pub fn compact_step(&mut self, rows_max: usize) -> Result<CompactProgress, StorageError> {
-        if !self
-            .hash_pending_compactions(rows_max.max(1).saturating_mul(ROWS_HASHED_PER_ROW_REMOVED))?
-        {
+        let rows_max = rows_max.max(1);
+        let hashed_max = rows_max.saturating_mul(ROWS_VISITED_PER_ROW_REMOVED);
+        if !self.rebuild_summaries()? || !self.hash_pending_compactions(hashed_max)? {
             return Ok(CompactProgress::Working { rows: 0 });
         }
-        let target = Revision(self.root.compacted);
-        if self.root.finished >= target.0 {
+        if self.root.finished >= self.root.compacted {
             return Ok(CompactProgress::Idle);
         }
-        let mut compaction = match self.compaction.take() {
-            Some(compaction) if compaction.at() == target => compaction,
-            _ => Compaction::new(target),
-        };
         let mut root = (*self.root).clone();
         let mut batch = WriteBatch::new();
-        let dropped = root.index.compact(&mut compaction, rows_max.max(1));
-        let name = |row: &DroppedRow| match row.tombstone {
-            true => tombstone_name(row.at).to_vec(),
-            false => put_name(row.at).to_vec(),
-        };
-        let names: Vec<Vec<u8>> = dropped.iter().map(name).collect();
-        let freed_bytes = measure_rows(&*root.engine, &names)?;
-        root.history_bytes = root.history_bytes.saturating_sub(freed_bytes);
-        names.into_iter().for_each(|name| batch.delete(Space::KeyValues, name));
-        let rows = dropped.len();
+        let rows = self.compaction.step(&mut root, &mut batch, rows_max)?;
         let compacted_rows = rows as u64;
         root.counters.add(OperationCounts { compacted_rows, ..OperationCounts::default() });
-        let done = compaction.is_done();
-        if done {
+        let finished = self.compaction.finished();
+        if let Some(target) = finished {
+            self.compaction = PhysicalCompaction::default();
             root.finished = target.0;
             let record = CompactionRecord { finished: target.0 };
             batch.put(Space::Meta, COMPACTION_NAME, codec::encode(&record));
         }
         // Order: the compacted revision is already published, so a reader that misses a row can
         // tell that it was compacted.
-        root.engine.write(batch)?;
-        self.compaction = (!done).then_some(compaction);
+        root.write(batch)?;
         self.publish(Arc::new(root));
-        Ok(match done {
-            true => CompactProgress::Finished { revision: target, rows },
-            false => CompactProgress::Working { rows },
+        Ok(match finished {
+            Some(revision) => CompactProgress::Finished { revision, rows },
+            None => CompactProgress::Working { rows },
         })
+    }
+
+    /// Continues to summarize the history if that is needed, and returns whether it is done.
+    fn rebuild_summaries(&mut self) -> Result<bool, StorageError> {
+        if self.root.is_summarized {
+            return Ok(true);
+        }
+        let rebuild = self.rebuild.take().map_or_else(|| SummaryRebuild::start(&self.root), Ok)?;
+        if !self.rebuild.insert(rebuild).step(&self.root)? {
+            return Ok(false);
+        }
+        let root = Root { is_summarized: true, ..(*self.root).clone() };
+        root.write(WriteBatch::new())?;
+        self.rebuild = None;
+        self.publish(Arc::new(root));
+        Ok(true)
     }
 
     /// Continues the hashes that must be computed before compacted rows are removed, and returns
@@ -213,7 +216,7 @@ impl Store {
                 _ => IncrementalHash::new(&self.root, revision, before),
             };
             let hashing = self.hashing.insert(hashing);
-            if !hashing.step(&self.root, rows_max)? {
+            if !hashing.step(&self.root, HistorySource::Summaries, rows_max)? {
                 return Ok(false);
             }
             let mut root = (*self.root).clone();
@@ -233,7 +236,7 @@ impl Store {
         applied: EntryEffects,
     ) -> Result<Vec<crate::RevisionEvents>, StorageError> {
         let EntryEffects { root, batch, events } = applied;
-        root.engine.write(batch)?;
+        root.write(batch)?;
         self.publish(Arc::new(root));
         Ok(events)
     }
@@ -247,9 +250,4 @@ impl Store {
         self.root = root.clone();
         self.published.store(root);
     }
-}
-
-/// Returns the physical compaction that remains to be done after opening, if any.
-fn unfinished_compaction(root: &Root) -> Option<Compaction> {
-    (root.finished < root.compacted).then(|| Compaction::new(Revision(root.compacted)))
 }

@@ -214,6 +214,10 @@ impl Engine for Rocks {
         self.measure()
     }
 
+    fn row_cache_bytes(&self) -> usize {
+        self.options.block_cache_bytes / 8 * 5
+    }
+
     fn file_bytes(&self) -> u64 {
         let written = self.sizes.written_bytes.load(Ordering::Relaxed);
         self.sizes.total_bytes.load(Ordering::Relaxed) + written

@@ -81,7 +81,7 @@ pub(crate) fn families(options: &RocksOptions) -> Vec<ColumnFamilyDescriptor> {
     let spaces = Space::ALL.iter().map(|space| {
         ColumnFamilyDescriptor::new(space.name(), family_options(options, *space, &cache))
     });
-    let unused = family_options(options, Space::Meta, &cache);
+    let unused = family_options(options, Space::Alarms, &cache);
     std::iter::once(ColumnFamilyDescriptor::new(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, unused))
         .chain(spaces)
         .collect()
@@ -113,7 +113,8 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
     table.set_block_size(8 << 10);
     let mut family = Options::default();
     match space {
-        Space::KeyValues => {
+        // Most rows of `Meta` are summaries, which come and go with the history rows.
+        Space::KeyValues | Space::Meta => {
             // No bloom filter is used, because it would always report a possible match: the key
             // index knows which rows exist, and rows are written in key order, so files do not
             // overlap.
@@ -125,7 +126,8 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
             // reserve; otherwise no defragmentation could clear NOSPACE. With a small first level,
             // the deletions of one flush are split up before they are merged with the files that
             // hold their rows.
-            let file_bytes = options.write_buffer_bytes as u64 * 2 / 5;
+            let share = if space == Space::Meta { 8 } else { 1 };
+            let file_bytes = options.write_buffer_bytes as u64 * 2 / 5 / share;
             family.set_target_file_size_base(file_bytes);
             family.set_max_bytes_for_level_base(file_bytes);
             // The limit exceeds the size of a flush, so that a flushed file can move down the

@@ -25,6 +25,7 @@ use crate::format::codec;
 use crate::format::key_value::{self, KeyValueView};
 use crate::format::layout::{put_name, tombstone_name};
 use crate::format::records::{MEMBERSHIP_NAME, MembershipRecord, STATE_NAME};
+use crate::format::summary::{RowSummary, summary_name};
 use crate::index::KeyState;
 use crate::limits::STATE_MACHINE_VERSION;
 use crate::outcome::{ApplyError, Outcome, Response, ResponseMode};
@@ -252,10 +253,7 @@ impl EntryApplier {
         }
         .encode()
         .0;
-        let name = put_name(at);
-        self.digest.put(Space::KeyValues, &name, &row);
-        self.root.history_bytes += row_bytes(&name, &row);
-        self.batch.put(Space::KeyValues, Bytes::copy_from_slice(&name), row.clone());
+        self.write_change(&put_name(at), row.clone());
         if version > 1 || lease != LeaseId(0) {
             self.root.leases.attach(key, lease);
         }
@@ -275,10 +273,7 @@ impl EntryApplier {
         let at = self.next_row();
         self.root.index.tombstone(key, at).expect("callers delete live keys only");
         let row = KeyValueView { key, ..KeyValueView::default() }.encode().0;
-        let name = tombstone_name(at);
-        self.digest.put(Space::KeyValues, &name, &row);
-        self.root.history_bytes += row_bytes(&name, &row);
-        self.batch.put(Space::KeyValues, Bytes::copy_from_slice(&name), row);
+        self.write_change(&tombstone_name(at), row);
         self.root.leases.attach(key, LeaseId(0));
         let kv = key_value::encode_deleted(key, at.main.0);
         self.changes.push(Event {
@@ -288,6 +283,14 @@ impl EntryApplier {
             created: false,
             lease: LeaseId(0),
         });
+    }
+
+    /// Writes a history row and its summary.
+    fn write_change(&mut self, name: &[u8], row: Bytes) {
+        let summary = RowSummary::of(&row).expect("the row has just been encoded");
+        self.batch.put(Space::Meta, summary_name(name), summary.encode());
+        self.root.history_bytes += row_bytes(name, row.len());
+        self.write_row(Space::KeyValues, name, row);
     }
 
     /// Writes a row in a space other than the key-value space.

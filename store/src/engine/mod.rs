@@ -159,6 +159,11 @@ pub trait Engine: Send + Sync {
     /// Returns the bytes of all files and of unflushed writes. The call is cheap, and the result
     /// may be a few MiB out of date.
     fn file_bytes(&self) -> u64;
+
+    /// Returns how much memory the store may use for copies of the rows that it has read.
+    fn row_cache_bytes(&self) -> usize {
+        1 << 20
+    }
 }
 
 /// A member's engine generations. One generation is current, and a received checkpoint replaces it

@@ -4,3 +4,4 @@ pub(crate) mod codec;
 pub(crate) mod key_value;
 pub(crate) mod layout;
 pub(crate) mod records;
+pub(crate) mod summary;

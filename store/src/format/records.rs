@@ -21,6 +21,8 @@ pub(crate) const DOWNGRADE_NAME: &[u8] = b"downgrade";
 pub(crate) const REMOVED_NAME: &[u8] = b"removed";
 /// The name of the row that holds the [`CompactionRecord`].
 pub(crate) const COMPACTION_NAME: &[u8] = b"compaction";
+/// The name of the row that holds the [`SummariesRecord`].
+pub(crate) const SUMMARIES_NAME: &[u8] = b"summaries";
 
 /// The applied position and revisions of the state machine. It is written with every entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +76,17 @@ pub(crate) struct RemovedRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CompactionRecord {
     /// The revision of the last finished physical compaction, or -1 if none has finished.
+    pub(crate) finished: i64,
+}
+
+/// The state in which the summaries last matched the history. Releases up to 0.2.0 update neither
+/// the summaries nor this record, so it differs from the state once such a release has applied an
+/// entry or finished a compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SummariesRecord {
+    /// Index of the last applied entry.
+    pub(crate) index: u64,
+    /// The revision of the last finished physical compaction.
     pub(crate) finished: i64,
 }
 

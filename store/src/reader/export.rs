@@ -14,6 +14,7 @@ use crate::auth::AuthState;
 use crate::engine::{EngineSnapshot, Space};
 use crate::error::StorageError;
 use crate::format::layout::first_name;
+use crate::format::summary::{RowSummary, summary_name};
 use crate::leases::LeaseInfo;
 use crate::limits::READ_ATTEMPTS_MAX;
 use crate::root::Root;
@@ -60,9 +61,40 @@ impl Export<'_> {
         &self,
         visit: VisitChange<'_, E>,
     ) -> Result<ExportedHead, E> {
+        self.scan(Space::KeyValues, &self.end(), visit)
+    }
+
+    /// Does the same as [`Export::read`], except that each row may be replaced by as many zeros.
+    /// This is much faster for a caller that needs only the lengths.
+    pub fn read_lengths<E: From<StorageError>>(
+        &self,
+        visit: VisitChange<'_, E>,
+    ) -> Result<ExportedHead, E> {
+        // An earlier release may have removed rows of an unfinished compaction, but no summaries.
+        if !self.root.is_summarized || self.root.finished < self.root.compacted {
+            return self.read(visit);
+        }
+        let mut zeros = Vec::new();
+        self.scan(Space::Meta, &summary_name(&self.end()), &mut |name, summary| {
+            let length = RowSummary::decode(summary)?.length;
+            zeros.resize(zeros.len().max(length), 0);
+            visit(name.get(1..).unwrap_or_default(), &zeros[..length])
+        })
+    }
+
+    /// Returns the smallest row name after the exported revision.
+    fn end(&self) -> Vec<u8> {
+        first_name(self.root.revision.saturating_add(1)).to_vec()
+    }
+
+    fn scan<E: From<StorageError>>(
+        &self,
+        space: Space,
+        end: &[u8],
+        visit: VisitChange<'_, E>,
+    ) -> Result<ExportedHead, E> {
         let mut visited = Ok(());
-        let end = first_name(self.root.revision.saturating_add(1));
-        let scanned = self.rows.scan(Space::KeyValues, &end, &mut |name, row| {
+        let scanned = self.rows.scan(space, end, &mut |name, row| {
             visited = visit(name, row);
             if visited.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });

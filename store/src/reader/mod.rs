@@ -9,6 +9,7 @@ mod history;
 mod read_txn;
 
 use std::cell::Cell;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ use proto::status::EtcdError;
 use crate::auth::{AuthCaller, AuthState, Call, permit};
 use crate::compaction_hashes::HashKv;
 use crate::counters::OperationCounts;
-use crate::engine::Checkpoint;
+use crate::engine::{Checkpoint, Direction, Space};
 use crate::error::StorageError;
 use crate::event::{EventLimits, RevisionEvents};
 use crate::hash;
@@ -260,6 +261,26 @@ impl Reader {
         read: impl FnOnce(&Export<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
         export::with_export(&self.published, read)
+    }
+
+    /// Reads about `bytes_max` of the history, so that the engine verifies its checksums. Returns the
+    /// `from` of the next part, or `None` at the end. The first `from` is empty.
+    ///
+    /// *Errors*: storage errors. Damage is recorded as for any other read.
+    pub fn verify_part(
+        &self,
+        from: &[u8],
+        bytes_max: usize,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        let root = self.published.load_full();
+        let (mut next, mut bytes) = (None, 0);
+        let visit = &mut |name: &[u8], row: &[u8]| {
+            next = (bytes >= bytes_max).then(|| name.to_vec());
+            bytes += name.len() + row.len();
+            if next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+        let scanned = root.engine.scan(Space::KeyValues, from, None, Direction::Ascending, visit);
+        scanned.inspect_err(|error| root.record_damage(error)).map(|()| next)
     }
 
     /// Returns a lease, or `None` if it does not exist.

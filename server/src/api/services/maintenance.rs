@@ -58,6 +58,8 @@ impl Maintenance for MaintenanceService {
         tracing::info!("starting defragment");
         let stops_grpc = self.0.config().gates.stops_grpc_on_defrag();
         let _not_serving = stops_grpc.then(|| NotServingGuard::begin(&self.0));
+        // Rows that a compaction has not removed yet would be written again.
+        self.0.wait_physically_compacted(self.0.reader().compacted_revision()).await?;
         self.0.read_blocking(|reader| reader.reclaim()).await.map_err(ServeError::from)?;
         tracing::info!("finished defragment");
         // Compat: etcd's response has no header.

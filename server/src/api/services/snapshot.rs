@@ -97,10 +97,12 @@ async fn forward(
 fn send(member: &Member, export: &Export<'_>, sender: &ChunkSender) -> Result<(), SnapshotError> {
     let (began, members) = (member.clock().now(), members(member));
     let pass = |output: Option<Output<'_>>| {
+        let is_sent = output.is_some();
         let file = StreamedFile { sender, position: 0, length: 0, head: Vec::new(), output };
         let (mut file, total_bytes) = write(file, |history| {
-            let head = export
-                .read(&mut |name, row| history.row(name, row).map_err(SnapshotError::from))?;
+            let visit =
+                &mut |name: &[u8], row: &[u8]| history.row(name, row).map_err(SnapshotError::from);
+            let head = if is_sent { export.read(visit) } else { export.read_lengths(visit) }?;
             Ok::<_, SnapshotError>(contents(head, members.clone()))
         })?;
         match file.output.take() {
