@@ -74,6 +74,23 @@ pub(crate) const DIGESTS_KEPT: usize = 4096;
 /// The maximum number of rows that one step of physical compaction visits between two batches.
 pub(crate) const COMPACT_ROWS_MAX: usize = 512;
 
+/// While entries arrive, a compaction rests this many times as long as its last step took.
+pub(crate) const COMPACTION_REST_FACTOR: u32 = 24;
+
+/// How long the member counts as busy after each command. A compaction rests only while the member
+/// is busy, which it is all the time from 2,000 commands a second.
+pub(crate) const BUSY_PER_COMMAND: Duration = Duration::from_micros(500);
+
+/// The longest time for which the member counts as busy after its last command.
+pub(crate) const BUSY_MAX: Duration = Duration::from_millis(50);
+
+/// The size of the state's files, in bytes, below which a start reads and verifies every value.
+pub(crate) const VERIFIED_STATE_BYTES: u64 = 64 << 20;
+
+/// The longest time for which a follower collects commands while its last call to the leader has
+/// no response.
+pub(crate) const FORWARD_WAIT_MAX: Duration = Duration::from_millis(1);
+
 /// The maximum number of lease revoke commands that are moved ahead of other commands in one batch.
 pub(crate) const URGENT_COMMANDS_MAX: usize = 1024;
 

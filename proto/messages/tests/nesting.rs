@@ -57,8 +57,10 @@ fn deepest_allowed_txn_response_decodes_in_a_peer_response() {
         result: Some(peer::outcome::Result::Txn(nested_response(TXN_NESTING_MAX))),
         ..Default::default()
     };
-    let response =
-        peer::ProposeResponse { result: Some(peer::propose_response::Result::Outcome(outcome)) };
+    let response = peer::ProposeResponse {
+        result: Some(peer::propose_response::Result::Outcome(outcome)),
+        ..Default::default()
+    };
     assert_eq!(peer::ProposeResponse::decode(&*response.encode_to_vec()), Ok(response));
 }
 

@@ -60,6 +60,8 @@ pub(crate) struct Applier {
     applied: watch::Sender<Option<LogId>>,
     /// Whether physical compaction has work left.
     compacting: bool,
+    /// Whether a client waits for the compaction, or another compaction was requested meanwhile.
+    is_compaction_urgent: bool,
     compaction_line: CompactionLine,
 }
 
@@ -78,7 +80,17 @@ impl Applier {
         let (applied, _) = watch::channel(state.log_id);
         let compaction_line = CompactionLine::default();
         let compacting = true;
-        Self { store, waiters, publisher, digests, counters, applied, compacting, compaction_line }
+        Self {
+            store,
+            waiters,
+            publisher,
+            digests,
+            counters,
+            applied,
+            compacting,
+            is_compaction_urgent: false,
+            compaction_line,
+        }
     }
 
     /// Returns a receiver that follows the last applied position.
@@ -173,7 +185,10 @@ impl Applier {
         self.publisher.publish(&applied);
         self.advance_applied(log_id);
         self.counters.commands.fetch_add(batch.commands.len() as u64, Ordering::Relaxed);
-        self.compacting |= batch.commands.iter().any(is_compaction);
+        for compaction in batch.commands.iter().filter_map(as_compaction) {
+            self.is_compaction_urgent = self.compacting || compaction.physical;
+            self.compacting = true;
+        }
         claims.respond(log_id, applied.outcomes);
         Ok(())
     }
@@ -200,9 +215,14 @@ impl Applier {
         if self.compacting {
             let began = tokio::time::Instant::now();
             let progress = self.store.compact_step(limits::COMPACT_ROWS_MAX)?;
-            self.compacting = matches!(progress, CompactProgress::Working { .. });
+            self.compacting = match progress {
+                CompactProgress::Finished { revision, .. } => {
+                    revision < self.store.reader().compacted_revision()
+                }
+                progress => progress != CompactProgress::Idle,
+            };
             match progress {
-                CompactProgress::Idle => {}
+                CompactProgress::Idle => self.compaction_line = CompactionLine::default(),
                 CompactProgress::Working { rows } => self.compaction_line.step(began, rows),
                 CompactProgress::Finished { revision, rows } => {
                     self.compaction_line.step(began, rows);
@@ -221,6 +241,9 @@ impl Applier {
     }
 }
 
-fn is_compaction(command: &proto::log::Command) -> bool {
-    matches!(command.request, Some(proto::log::command::Request::Compaction(_)))
+fn as_compaction(command: &proto::log::Command) -> Option<&proto::etcdserverpb::CompactionRequest> {
+    match &command.request {
+        Some(proto::log::command::Request::Compaction(compaction)) => Some(compaction),
+        _ => None,
+    }
 }

@@ -11,7 +11,7 @@
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use store::engine::Engine;
@@ -19,6 +19,7 @@ use store::{AppliedState, LogId, StorageError};
 use tokio::sync::oneshot;
 
 use super::{Applier, ToApply};
+use crate::limits::{BUSY_MAX, BUSY_PER_COMMAND, COMPACTION_REST_FACTOR};
 
 /// A handle to the applier. Clones share it.
 #[derive(Clone)]
@@ -130,39 +131,38 @@ fn fatal(error: StorageError) -> io::Error {
 }
 
 fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
-    let mut more_to_compact = true;
+    let mut pace = CompactionPace { rests_until: Instant::now(), idle_from: Instant::now() };
     loop {
-        let job = match jobs.try_recv() {
+        let job = match applier.compacting {
+            true if applier.is_compaction_urgent => jobs.recv_timeout(Duration::ZERO),
+            true => jobs.recv_timeout(pace.wait_from(Instant::now())),
+            false => jobs.recv().map_err(Into::into),
+        };
+        let job = match job {
             Ok(job) => job,
-            Err(mpsc::TryRecvError::Disconnected) => return,
-            Err(mpsc::TryRecvError::Empty) if more_to_compact => {
-                match applier.compact_step() {
-                    Ok(more) => more_to_compact = more,
-                    Err(error) => {
-                        tracing::error!(%error, "compacting failed: the member stops");
-                        failed.store(true, Ordering::Release);
-                        return fail_next_job(jobs, error);
-                    }
+            Err(mpsc::RecvTimeoutError::Disconnected) => return,
+            Err(mpsc::RecvTimeoutError::Timeout) => {
+                let began = Instant::now();
+                if let Err(error) = applier.compact_step() {
+                    tracing::error!(%error, "compacting failed: the member stops");
+                    failed.store(true, Ordering::Release);
+                    return fail_next_job(jobs, error);
                 }
+                pace.record_step(began, Instant::now());
                 continue;
             }
-            Err(mpsc::TryRecvError::Empty) => match jobs.recv() {
-                Ok(job) => job,
-                Err(mpsc::RecvError) => return,
-            },
         };
         match job {
             Job::Apply(entries, done) => {
                 let since = Instant::now();
+                let before = applier.counters.commands.load(Ordering::Relaxed);
                 let applied = applier.apply(entries);
                 applier.record_latency(since.elapsed());
                 drop(done.send(applied));
-                more_to_compact = true;
+                let commands = applier.counters.commands.load(Ordering::Relaxed) - before;
+                pace.record_commands(commands, Instant::now());
             }
-            Job::Install(engine, done) => {
-                drop(done.send(applier.install(engine)));
-                more_to_compact = true;
-            }
+            Job::Install(engine, done) => drop(done.send(applier.install(engine))),
             Job::State(done) => drop(done.send(applier.state())),
             Job::Durable(done) => drop(done.send(applier.durable())),
             Job::Stop(done) => {
@@ -171,6 +171,29 @@ fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
                 return;
             }
         }
+    }
+}
+
+/// Limits a compaction to a small share of the apply thread's time while clients write.
+struct CompactionPace {
+    rests_until: Instant,
+    /// The time from which the thread counts as idle, unless another entry arrives.
+    idle_from: Instant,
+}
+
+impl CompactionPace {
+    fn record_commands(&mut self, commands: u64, now: Instant) {
+        let busy = BUSY_PER_COMMAND * u32::try_from(commands).unwrap_or(u32::MAX);
+        self.idle_from = (self.idle_from.max(now) + busy).min(now + BUSY_MAX);
+    }
+
+    fn record_step(&mut self, began: Instant, ended: Instant) {
+        self.rests_until = ended + (ended - began) * COMPACTION_REST_FACTOR;
+    }
+
+    /// Returns how long the next step has to wait.
+    fn wait_from(&self, now: Instant) -> Duration {
+        self.rests_until.min(self.idle_from).saturating_duration_since(now)
     }
 }
 
@@ -193,6 +216,18 @@ fn fail_next_job(jobs: &mpsc::Receiver<Job>, error: StorageError) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn compaction_rests_only_while_entries_arrive() {
+        let (began, step) = (Instant::now(), Duration::from_micros(100));
+        let mut pace = CompactionPace { rests_until: began, idle_from: began };
+        pace.record_step(began, began + step);
+        assert_eq!(pace.wait_from(began + step), Duration::ZERO);
+        pace.record_commands(1, began);
+        assert_eq!(pace.wait_from(began), BUSY_PER_COMMAND);
+        pace.record_commands(1000, began);
+        assert_eq!(pace.wait_from(began + step), step * COMPACTION_REST_FACTOR);
+    }
 
     #[tokio::test]
     async fn compaction_error_is_returned_to_the_next_job() {

@@ -6,6 +6,7 @@
 //! Must not know: the meaning of commands, or its callers.
 
 pub(crate) mod election;
+pub(crate) mod forward;
 mod install;
 pub(crate) mod membership;
 pub(crate) mod metrics;
@@ -13,6 +14,7 @@ mod peer_handler;
 pub(crate) mod read_index;
 pub(crate) mod retention;
 mod shutdown;
+pub(crate) mod verification;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -79,6 +81,7 @@ pub(crate) struct Core {
     pub(crate) waiters: Waiters,
     pub(crate) admission: Admission,
     pub(crate) batcher: Batcher,
+    pub(crate) forwarder: forward::Forwarder,
     pub(crate) read_index: ReadIndex,
     pub(crate) digests: Arc<Digests>,
     pub(crate) counters: Arc<ApplyCounters>,
@@ -462,29 +465,8 @@ impl ProposalAttempt<'_> {
                 Err(error) => HandOverOutcome::Rejected(error),
             };
         }
-        let Some(peer) = self.core.peer(leader, Lane::Requests) else {
-            return HandOverOutcome::NotAccepted;
-        };
         self.maybe_accepted = Some(ProposeError::ConnectionLost);
-        let request = peer::ProposeRequest {
-            header: Some(self.core.identity.header_to(leader)),
-            command: Some(command.clone()),
-            term: seen.term,
-        };
-        // Run the call on its own task. This member often applies the command before the leader
-        // responds, and canceling the call each time would degrade the connection.
-        let deadline = self.core.config.timing.request_timeout();
-        let call =
-            tokio::spawn(
-                async move { tokio::time::timeout(deadline, peer.propose(request)).await },
-            );
-        let result = match call.await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) | Err(_) => {
-                Err(PeerError::NoResponse("timed out waiting for a response".to_owned()))
-            }
-        };
-        match result {
+        match self.core.forwarder.forward(command.clone(), (leader, seen.term)).await {
             Ok(response) => classify_response(&response),
             Err(error) if error.is_certainly_not_handled() => HandOverOutcome::NotAccepted,
             // The command may be in the leader's log: only the applied entries will show it.

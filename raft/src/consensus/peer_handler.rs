@@ -18,12 +18,15 @@ use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
 use parking_lot::Mutex;
 use proto::peer;
-use store::{LogId, MemberId};
+use store::MemberId;
+use tokio::time::Instant;
 
 use super::Core;
 use super::election::raft_clock::wins_tie;
 use super::install::install_snapshot;
+use crate::apply::waiters::{Receipt, WaitGuard};
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
+use crate::limits::BATCH_COMMANDS_MAX;
 use crate::network::acknowledgements::rollback_message;
 use crate::peer::{PeerFuture, PeerHandler, PeerResponseStream, convert};
 use crate::snapshot;
@@ -220,35 +223,53 @@ impl Handler {
         request: peer::ProposeRequest,
     ) -> Result<peer::ProposeResponse, PeerError> {
         self.check(request.header.as_ref()).await?;
-        let command = request.command.ok_or_else(|| convert::malformed("no command"))?;
-        let id = command.header.as_ref().map_or(0, |header| header.id);
-        let result = match self.propose_forwarded(id, request.term, command).await {
+        let peer::ProposeRequest { command, term, batch, .. } = request;
+        let deadline = Instant::now() + self.core.config.timing.request_timeout();
+        let leadership = self.core.leadership();
+        let enqueue = |command: proto::log::Command| {
+            if !leadership.is_leader || leadership.term != term {
+                return Err(ProposeError::NoLeader);
+            }
+            let id = command.header.as_ref().map_or(0, |header| header.id);
+            let waiting = self.core.waiters.wait_forwarded(id, term);
+            self.core.batcher.enqueue(command, term).map(|_| waiting)
+        };
+        let mut response = match command {
+            Some(command) => self.respond_when_applied(enqueue(command), deadline).await,
+            None if batch.is_empty() => return Err(convert::malformed("no command")),
+            None if batch.len() > BATCH_COMMANDS_MAX => {
+                return Err(convert::malformed("too many commands"));
+            }
+            None => {
+                let mut response = peer::ProposeResponse::default();
+                // Order: queue all commands before waiting, so that they share a log entry.
+                for waiting in Vec::from_iter(batch.into_iter().map(enqueue)) {
+                    response.batch.push(self.respond_when_applied(waiting, deadline).await);
+                }
+                response
+            }
+        };
+        response.accepts_batches = true;
+        Ok(response)
+    }
+
+    async fn respond_when_applied(
+        &self,
+        waiting: Result<WaitGuard<Receipt>, ProposeError>,
+        deadline: Instant,
+    ) -> peer::ProposeResponse {
+        let receipt = async {
+            let receipt = tokio::time::timeout_at(deadline, &mut waiting?.receiver).await;
+            receipt.ok().and_then(Result::ok).unwrap_or(Err(ProposeError::TimedOut))
+        };
+        let result = match receipt.await {
             Ok(log_id) => peer::propose_response::Result::Outcome(peer::Outcome {
                 log_id: Some(peer::LogId { term: log_id.term, index: log_id.index }),
                 ..Default::default()
             }),
             Err(error) => peer::propose_response::Result::Refusal(self.rejection_for(error)),
         };
-        Ok(peer::ProposeResponse { result: Some(result) })
-    }
-
-    async fn propose_forwarded(
-        &self,
-        id: u64,
-        term: u64,
-        command: proto::log::Command,
-    ) -> Result<LogId, ProposeError> {
-        let leadership = self.core.leadership();
-        if !leadership.is_leader || leadership.term != term {
-            return Err(ProposeError::NoLeader);
-        }
-        let mut waiting = self.core.waiters.wait_forwarded(id, term);
-        drop(self.core.batcher.enqueue(command, term)?);
-        let deadline = self.core.config.timing.request_timeout();
-        match tokio::time::timeout(deadline, &mut waiting.receiver).await {
-            Ok(receipt) => receipt.unwrap_or(Err(ProposeError::TimedOut)),
-            Err(_) => Err(ProposeError::TimedOut),
-        }
+        peer::ProposeResponse { result: Some(result), ..Default::default() }
     }
 
     fn rejection_for(&self, error: ProposeError) -> peer::Refusal {

@@ -4,13 +4,16 @@
 //! still need are kept, up to a count and a byte limit; while a snapshot is being sent, the entries
 //! after it are kept up to the byte limit, or a slow follower would need one snapshot after
 //! another; a follower that lags by more than the byte limit gets a snapshot, even if it still
-//! responds. Must not know: how a flush is done.
+//! responds. A large state raises the byte limit while a follower joins.
+//!
+//! Must not know: how a flush is done.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::Instant;
 
 use super::{Consensus, Core};
@@ -67,8 +70,49 @@ impl Consensus {
     }
 }
 
-fn current_retention(core: &Core) -> Retention {
+/// How long a follower that has received a snapshot may make no progress while it catches up.
+const CATCH_UP_STALL: Duration = Duration::from_secs(60);
+
+/// Tracks whether a follower receives a snapshot, or catches up from the log after one.
+#[derive(Default)]
+struct JoinProgress {
+    progressed_at: Option<Instant>,
+    /// The last log index of each follower, while it was behind the usual start of the log.
+    behind: Vec<u64>,
+}
+
+impl JoinProgress {
+    fn update(&mut self, core: &Core, usual_cut: u64) {
+        let metrics = core.metrics.borrow_watched();
+        let matched = metrics.replication.iter().flatten().filter_map(|(_, at)| at.as_ref());
+        let behind = matched.map(|at| at.index).filter(|index| *index < usual_cut).collect();
+        let has_advanced = std::mem::replace(&mut self.behind, behind) != self.behind;
+        if core.snapshots_under_way.is_any() || has_advanced && self.is_joining() {
+            self.progressed_at = Some(Instant::now());
+        }
+    }
+
+    fn is_joining(&self) -> bool {
+        self.progressed_at.is_some_and(|at| at.elapsed() < CATCH_UP_STALL)
+    }
+}
+
+/// Returns the retention for the time in which a follower receives a snapshot and catches up.
+///
+/// More than the usual limit may be written while a large state is sent. Sending the log is cheaper
+/// than another snapshot until the log is as large as the state.
+fn while_follower_joins(usual: Retention, state_bytes: u64) -> Retention {
+    if state_bytes <= usual.keep_bytes.max(Retention::default().keep_bytes) {
+        return usual;
+    }
+    Retention { keep_bytes: state_bytes, keep_entries: u64::MAX, ..usual }
+}
+
+fn current_retention(core: &Core, join: &JoinProgress) -> Retention {
     let mut retention = core.config.retention;
+    if join.is_joining() {
+        retention = while_follower_joins(retention, core.reader.sizes().in_use_bytes);
+    }
     if core.is_disk_low.load(Ordering::Relaxed) {
         retention.flush_bytes = retention.flush_bytes.min(LOW_DISK_LOG_BYTES);
         retention.keep_bytes = retention.keep_bytes.min(LOW_DISK_LOG_BYTES);
@@ -82,6 +126,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut flushed_bytes = 0;
     let mut flushed_entries = 0;
     let mut flushed_at = Instant::now();
+    let mut join = JoinProgress::default();
     loop {
         tokio::select! {
             biased;
@@ -99,7 +144,8 @@ pub(crate) async fn run(core: Arc<Core>) {
         let Some(applied) = core.applied_log_id() else { continue };
         remove_stale_part(&core, applied.index).await;
         growth.record(applied.index, bytes);
-        let retention = &current_retention(&core);
+        join.update(&core, cut_index(applied.index, &growth, &core.config.retention, false));
+        let retention = &current_retention(&core, &join);
         purge_log(&core, &growth, retention).await;
         let due = bytes - flushed_bytes >= retention.flush_bytes
             || flushed_at.elapsed() >= retention.flush_interval;
@@ -177,6 +223,20 @@ mod tests {
         assert_eq!(cut_index(1000, &growth, &retention, true), 500);
         assert_eq!(cut_index(1000, &growth, &retention, false), 990);
         assert_eq!(cut_index(300, &growth_with_entries(300, 1), &retention, true), 0);
+    }
+
+    #[test]
+    fn follower_of_a_large_state_may_lag_by_the_size_of_that_state() {
+        let growth = growth_with_entries(1000, 1 << 20);
+        let cut = |state_bytes| {
+            cut_index(
+                1000,
+                &growth,
+                &while_follower_joins(Retention::default(), state_bytes),
+                false,
+            )
+        };
+        assert_eq!([1 << 20, 900 << 20, 5 << 30].map(cut), [744, 100, 0]);
     }
 
     #[test]

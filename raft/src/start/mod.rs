@@ -30,7 +30,7 @@ use crate::consensus::election::{handover, leader_probe, raft_clock};
 use crate::consensus::membership::pending_voters;
 use crate::consensus::membership::removal::{self, Removal};
 use crate::consensus::read_index::ReadIndex;
-use crate::consensus::{Consensus, Core, retention};
+use crate::consensus::{Consensus, Core, forward, retention, verification};
 use crate::errors::StartError;
 use crate::identity::local::{KnownPeers, LocalIdentity};
 use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
@@ -187,7 +187,8 @@ async fn open_state(
     let engines = Arc::clone(&parts.engines);
     let opened = blocking.run(move || {
         let engine = engines.open_current()?;
-        Store::open(Arc::clone(&engine), StoreOptions::default()).map(|store| (engine, store))
+        let options = StoreOptions { unverified_from_bytes: Some(limits::VERIFIED_STATE_BYTES) };
+        Store::open(Arc::clone(&engine), options).map(|store| (engine, store))
     });
     let (engine, store) = opened.await??;
     let reader = store.reader();
@@ -335,6 +336,7 @@ fn assemble(
         waiters: state.waiters,
         admission,
         batcher: batcher.clone(),
+        forwarder: forward::Forwarder::default(),
         read_index: ReadIndex::default(),
         digests: state.digests,
         counters: state.counters,
@@ -379,6 +381,8 @@ fn start_tasks(core: &Arc<Core>) {
     tokio::spawn(leader_probe::run(Arc::clone(core)));
     tokio::spawn(handover::run(Arc::clone(core)));
     tokio::spawn(core.read_index.clone().run(Arc::clone(core)));
+    tokio::spawn(forward::run(Arc::clone(core)));
+    tokio::spawn(verification::run(Arc::clone(core)));
     tokio::spawn(retention::run(Arc::clone(core)));
     tokio::spawn(removal::watch_for_removal(Arc::clone(core)));
     tokio::spawn(pending_voters::promote_pending_voters(Arc::clone(core)));

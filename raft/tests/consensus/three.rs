@@ -259,3 +259,21 @@ async fn full_cluster_restart_keeps_the_latest_revision() {
         assert_eq!(cluster.reader(number).revision().0, last);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn follower_forwards_in_batches_unless_the_leader_is_of_an_earlier_release() {
+    let cluster = TestCluster::settled(3).await;
+    let follower = cluster.follower().await;
+    let calls_for_50_puts = async || {
+        let puts = (0..50).map(|_| cluster.put(follower, "key", "value"));
+        futures::future::try_join_all(puts).await.expect("accepted");
+        sleep_virtual(Duration::from_secs(1)).await;
+        cluster.wire.take_propose_calls()
+    };
+    calls_for_50_puts().await;
+    assert!(calls_for_50_puts().await < 5);
+    cluster.wire.emulate_first_release(true);
+    calls_for_50_puts().await;
+    assert_eq!(calls_for_50_puts().await, 50);
+    assert_eq!(cluster.reader(follower).revision().0, 201, "each put takes effect once");
+}

@@ -51,6 +51,7 @@ struct WireState {
     /// The number of calls that sent or offered a snapshot, whether or not they succeeded.
     snapshot_calls: u64,
     pre_votes: u64,
+    propose_calls: u64,
     /// The member whose log replication is throttled, and the rate in bytes per second.
     throttle: Option<(MemberId, u64)>,
     /// The member whose request lane is delayed, and the delay per call.
@@ -112,6 +113,11 @@ fn delayed<T: Send + 'static>(
 }
 
 impl TestWire {
+    /// Returns the number of calls that have forwarded commands since this was last called.
+    pub(crate) fn take_propose_calls(&self) -> u64 {
+        std::mem::take(&mut self.state.lock().propose_calls)
+    }
+
     /// Wraps a transport with fault injection and counting.
     pub(crate) fn wrap(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
         let (state, switches) = (Arc::clone(&self.state), Arc::clone(&self.switches));
@@ -297,9 +303,24 @@ impl PeerHandler for WatchedPeer {
         heartbeat: AppendRequest => AppendResponse;
         vote: VoteRequest => VoteResponse;
         transfer_leader: TransferLeaderRequest => TransferLeaderResponse;
-        propose: ProposeRequest => ProposeResponse;
         read_index: ReadIndexRequest => ReadIndexResponse;
         ask_leader: AskLeaderRequest => AskLeaderResponse;
+    }
+
+    fn propose(&self, mut request: peer::ProposeRequest) -> PeerFuture<'_, peer::ProposeResponse> {
+        self.state.lock().propose_calls += 1;
+        let knows_batches = !self.switches.first_release.load(Ordering::Relaxed);
+        request.batch.retain(|_| knows_batches);
+        async move {
+            self.wait_in_lane().await;
+            simulate_latency(&self.distance).await;
+            let response = self.inner.propose(request).await;
+            simulate_latency(&self.distance).await;
+            let mut response = response?;
+            response.accepts_batches &= knows_batches;
+            Ok(response)
+        }
+        .boxed()
     }
 
     fn pre_vote(&self, request: peer::VoteRequest) -> PeerFuture<'_, peer::VoteResponse> {
