@@ -246,6 +246,8 @@ impl Node {
             // Compact automatically, so that history does not grow without bound on a developer's
             // laptop.
             ("auto-compaction-retention", "1h".to_owned()),
+            // The objects of 150,000 pods and their history exceed etcd's default of 2 GiB.
+            ("quota-backend-bytes", (8_u64 << 30).to_string()),
         ];
         let flags = pairs.into_iter().map(|(name, value)| format!("--{name}={value}"));
         flags.chain(self.optional_flags.iter().cloned()).collect()

@@ -4,6 +4,7 @@ mod config_log;
 mod data_dir;
 mod founding;
 mod lifecycle_log;
+mod memory;
 mod peers;
 pub(crate) mod store_access;
 mod take_over;

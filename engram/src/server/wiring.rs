@@ -20,6 +20,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::data_dir::DataDir;
+use super::memory::MemoryBudget;
 use super::peers::Peers;
 use super::store_access::OwnerFilter;
 use super::{founding, lifecycle_log, take_over};
@@ -116,7 +117,8 @@ impl MemberProcess {
             .run_until_signal(founding::resolve_initial_cluster(&mut config, &data_dir))
             .await?;
         let Some(()) = settled else { return Ok(()) };
-        let member = start(&config, &data_dir, &ports.tls).await?;
+        let budget = MemoryBudget::detect(self.sidecar.is_some());
+        let member = start(&config, &data_dir, &ports.tls, budget).await?;
         if let Some(sidecar) = &mut self.sidecar {
             sidecar.attach(&member);
         }
@@ -230,8 +232,13 @@ fn load_tls(config: &ServerConfig) -> Result<Tls> {
     Ok(tls)
 }
 
-async fn start(config: &ServerConfig, data_dir: &DataDir, tls: &Tls) -> Result<Arc<Member>> {
-    let options = store_rocks::RocksOptions::default();
+async fn start(
+    config: &ServerConfig,
+    data_dir: &DataDir,
+    tls: &Tls,
+    budget: MemoryBudget,
+) -> Result<Arc<Member>> {
+    let options = budget.rocks_options();
     let log_dir = config.wal_dir.clone().unwrap_or_else(|| data_dir.log());
     let parts = MemberParts {
         engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
@@ -247,7 +254,7 @@ async fn start(config: &ServerConfig, data_dir: &DataDir, tls: &Tls) -> Result<A
         runtime: raft::RuntimeChoice::Dedicated,
         clock: SystemClock::shared(),
         seed: rand::random(),
-        tuning: server::Tuning::default(),
+        tuning: budget.tuning(config.limits.watch_total_buffer_bytes),
         publisher_wrapper: None,
     };
     let member = Member::start(config.clone(), parts).await.context("cannot start the member")?;
