@@ -32,4 +32,4 @@ pub use key::{KeyError, PublicKey, SigningKey};
 pub use possession::{RequestedKey, RequestedKeyError};
 pub use request::{CertificateRequest, RequestError};
 pub use server_trust::ServerTrust;
-pub use token::{Token, TokenError};
+pub use token::{Token, TokenError, TokenVerifier};

@@ -3,8 +3,11 @@
 //! Invariant: before the signature is verified, only the issuer claim is readable, to select the
 //! keys. An unsigned token, or one whose algorithm does not match its key, is never accepted.
 
+use std::collections::HashSet;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::key::{PublicKey, SigningKey};
@@ -114,9 +117,64 @@ impl<'a> Token<'a> {
     }
 }
 
+/// Verifies tokens with a fixed set of keys, and remembers the good signatures. A client sends the
+/// same token with each request, and checking it would cost a tenth of the request.
+#[derive(Debug)]
+pub struct TokenVerifier {
+    keys: Vec<PublicKey>,
+    /// The signed part and the signature of each remembered token.
+    verified: Mutex<HashSet<(String, Vec<u8>)>>,
+}
+
+impl TokenVerifier {
+    const REMEMBERED_MAX: usize = 4096;
+    const REMEMBERED_BYTES_MAX: usize = 2048;
+
+    /// Creates a verifier that accepts the signatures of these keys.
+    #[must_use]
+    pub fn new(keys: Vec<PublicKey>) -> Self {
+        Self { keys, verified: Mutex::default() }
+    }
+
+    /// Returns the keys.
+    pub fn keys(&self) -> &[PublicKey] {
+        &self.keys
+    }
+
+    /// Does the same as [`Token::verify`].
+    pub fn verify<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
+        if token.message.len() > Self::REMEMBERED_BYTES_MAX {
+            return token.verify(&self.keys);
+        }
+        let signed = (token.message.to_owned(), token.signature.clone());
+        if !self.verified.lock().contains(&signed) {
+            token.verify(&self.keys)?;
+            let mut verified = self.verified.lock();
+            if verified.len() == Self::REMEMBERED_MAX {
+                verified.clear();
+            }
+            verified.insert(signed);
+        }
+        Ok(&token.claims)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn remembered_signature_is_not_accepted_for_other_claims() {
+        let [key, _] = keys();
+        let verifier = TokenVerifier::new(vec![key.public().clone()]);
+        let claims = json!({"sub": "you"});
+        let good = sign(&key, &claims).expect("signed");
+        let forged = good.replace(&part(&claims), &part(&json!({"sub": "admin"})));
+        for text in [&good, &forged, &good, &forged] {
+            let token = Token::read(text).expect("a token");
+            assert_eq!(verifier.verify(&token).is_ok(), *text == good);
+        }
+    }
 
     fn keys() -> [SigningKey; 2] {
         let curve = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use credentials::reload::{FileError, FileReader, Reloading};
-use credentials::{KeyError, PublicKey, SigningKey, Token, TokenError};
+use credentials::{KeyError, PublicKey, SigningKey, Token, TokenError, TokenVerifier};
 use schema::Value;
 use serde_json::json;
 
@@ -132,7 +132,7 @@ impl Issuer {
 
     /// Verifies a token's signature against the issuer's keys and returns the token's claims.
     pub fn verify<'a>(&self, token: &'a Token<'_>) -> Result<&'a Value, TokenError> {
-        token.verify(&self.keys.current().verifying)
+        self.keys.current().verifying.verify(token)
     }
 
     /// Returns the OpenID discovery document, or `None` unless the issuer is an HTTPS URL without a
@@ -144,7 +144,8 @@ impl Issuer {
         }
         let own = || format!("https://{address}/openid/v1/jwks");
         let keys = self.keys.current();
-        let mut algorithms: Vec<&str> = keys.verifying.iter().map(PublicKey::algorithm).collect();
+        let mut algorithms: Vec<&str> =
+            keys.verifying.keys().iter().map(PublicKey::algorithm).collect();
         algorithms.sort_unstable();
         algorithms.dedup();
         Some(json!({
@@ -159,14 +160,14 @@ impl Issuer {
     /// Returns the verification keys as a JSON Web Key Set.
     pub fn key_set(&self) -> Value {
         let keys = self.keys.current();
-        json!({"keys": keys.verifying.iter().map(PublicKey::to_jwk).collect::<Vec<_>>()})
+        json!({"keys": keys.verifying.keys().iter().map(PublicKey::to_jwk).collect::<Vec<_>>()})
     }
 }
 
 /// The keys of an issuer, as they were last loaded.
 struct IssuerKeys {
     signing: SigningKey,
-    verifying: Vec<PublicKey>,
+    verifying: TokenVerifier,
 }
 
 impl IssuerKeys {
@@ -184,7 +185,8 @@ impl IssuerKeys {
         }
         reader.check_change(path, |reader| {
             let Self { signing, verifying } = Self::read(reader, options, path)?;
-            let is_verifiable = verifying.iter().any(|key| key.id() == signing.public().id());
+            let is_verifiable =
+                verifying.keys().iter().any(|key| key.id() == signing.public().id());
             if is_verifiable { Ok(()) } else { Err(KeyFileError::Unverifiable) }
         });
         Self::read(reader, options, path)
@@ -205,7 +207,7 @@ impl IssuerKeys {
         if options.keys.is_empty() || options.signing_key.is_none() {
             verifying.push(signing.public().clone());
         }
-        Ok(IssuerKeys { signing, verifying })
+        Ok(IssuerKeys { signing, verifying: TokenVerifier::new(verifying) })
     }
 }
 
@@ -246,7 +248,7 @@ mod tests {
                 keys: keys.iter().map(|path| (*path).clone()).collect(),
                 ..TokenOptions::default()
             };
-            Issuer::open(options, &own).expect("keys").keys.current().verifying.len()
+            Issuer::open(options, &own).expect("keys").keys.current().verifying.keys().len()
         };
         assert_eq!(count(None, &[]), 1);
         assert_eq!(count(Some(&signing), &[]), 1);
@@ -339,7 +341,7 @@ mod tests {
         std::fs::write(changed, key() + &key()).expect("written");
         let began = std::time::Instant::now();
         let mut pulse = tokio::time::interval(std::time::Duration::from_millis(50));
-        while issuer.keys.current().verifying.len() != 4 {
+        while issuer.keys.current().verifying.keys().len() != 4 {
             assert!(began.elapsed().as_secs() < 30, "the changed file is not reloaded");
             pulse.tick().await;
         }
