@@ -154,11 +154,20 @@ impl ReadScope {
         let namespace = Some(target.namespace.clone())
             .filter(|namespace| resource.namespaced() && !namespace.is_empty())
             .or_else(|| exact("metadata.namespace").filter(|_| resource.namespaced()));
-        let selection = if selector.is_everything() {
-            Selection::All
+        let required = selector.fields.terms().iter().filter(|term| {
+            term.equal && !term.value.is_empty() && !term.field.starts_with("metadata.")
+        });
+        // A name, such as that of a node, selects fewer objects than a phase or a flag.
+        let required = required.min_by_key(|term| !term.field.to_lowercase().ends_with("name"));
+        let required = required.map(|term| (term.field.clone(), term.value.clone()));
+        let mut selection = if selector.is_everything() {
+            Selection::default()
         } else {
             Selection::by(move |object| selector.matches(object.labels(), &Fields(object)))
         };
+        if let Some((field, value)) = required {
+            selection = selection.requiring(&field, &value);
+        }
         Ok(Self { namespace, name, selection })
     }
 }

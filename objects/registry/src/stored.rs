@@ -9,10 +9,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use api_storage::cache::{Extract, InvalidObject, ReadObject, StoredReader};
+use api_storage::cache::{
+    Extract, InvalidObject, ReadObject, SelectableFields, StoredReader, find_member,
+};
 use bytes::Bytes;
 use schema::types::{Schema, TypeId};
 use schema::{Value, protobuf, typed};
+use serde::de::IgnoredAny;
 
 use super::behaviour::Behaviour;
 use super::cidr::IpFamily;
@@ -130,10 +133,83 @@ impl BuiltInReader {
     fn normalize(&self, value: Value) -> Result<Value, SchemaMismatch> {
         Ok(typed::normalize(&self.schema, self.type_id, value)?)
     }
+
+    fn apply_defaults(&self, value: &mut Value) {
+        (self.hooks.default)(value);
+        (self.hooks.default_stored)(value);
+        self.behaviour.default_stored(value, self.primary_family);
+    }
+
+    fn selectable_fields(&self, value: &Value) -> SelectableFields {
+        let fields = self.extract.map(|extract| extract(value)).unwrap_or_default();
+        fields.into_iter().map(|(name, text)| (Cow::Borrowed(name), text)).collect()
+    }
+
+    /// Returns the stored bytes as they are, if decoding and defaults do not change them. This holds
+    /// for almost every object that this release has written, and takes half the time to find out.
+    fn read_unchanged(&self, stored: &[u8]) -> Option<ReadObject> {
+        let rest = without_field_owners(stored)?;
+        let (mut value, None) = self.decode(&rest).ok()? else { return None };
+        if value["apiVersion"] != *self.api_version || value["kind"] != *self.kind {
+            return None;
+        }
+        self.apply_defaults(&mut value);
+        let mut json = Vec::with_capacity(rest.len());
+        serde_json::to_writer(&mut json, &value).ok()?;
+        (json == rest).then(|| ReadObject {
+            json: Bytes::copy_from_slice(stored),
+            fields: self.selectable_fields(&value),
+            is_outdated: false,
+        })
+    }
+}
+
+/// Returns an object's JSON with an empty `fieldsV1` in each entry of `managedFields`. No schema and
+/// no default applies to these sets, and they have most of an object's nested maps.
+fn without_field_owners(stored: &[u8]) -> Option<Vec<u8>> {
+    const MEMBER: &str = r#","fieldsV1":"#;
+    let entries = find_member(stored, &["metadata", "managedFields"])?;
+    let mut rest = str::from_utf8(&stored[entries.clone()]).ok()?;
+    let mut kept = Vec::with_capacity(stored.len());
+    kept.extend_from_slice(&stored[..entries.start]);
+    while let Some((before, after)) = rest.split_once(MEMBER) {
+        let mut sets = serde_json::Deserializer::from_str(after).into_iter::<IgnoredAny>();
+        sets.next()?.ok()?;
+        let set;
+        (set, rest) = after.split_at_checked(sets.byte_offset())?;
+        if !is_plain_set(set) {
+            return None;
+        }
+        kept.extend([before, MEMBER, "{}"].concat().into_bytes());
+    }
+    kept.extend_from_slice(rest.as_bytes());
+    kept.extend_from_slice(&stored[entries.end..]);
+    Some(kept)
+}
+
+/// Returns whether valid JSON is an object on one line that a full parse certainly accepts.
+fn is_plain_set(json: &str) -> bool {
+    const DEPTH_MAX: usize = 64;
+    let (mut depth, mut is_text, mut bytes) = (0, false, json.bytes());
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_text = !is_text,
+            b'\\' if bytes.next() == Some(b'u') => return false,
+            _ if is_text => {}
+            b'{' if depth < DEPTH_MAX => depth += 1,
+            b'}' => depth -= 1,
+            b':' | b',' => {}
+            _ => return false,
+        }
+    }
+    json.starts_with('{')
 }
 
 impl StoredReader for BuiltInReader {
     fn read(&self, stored: &[u8]) -> Result<ReadObject, InvalidObject> {
+        if let Some(unchanged) = self.read_unchanged(stored) {
+            return Ok(unchanged);
+        }
         let (mut value, old) = self.decode(stored)?;
         if let Some(old) = old {
             (old.convert)(&mut value);
@@ -142,19 +218,36 @@ impl StoredReader for BuiltInReader {
         value["apiVersion"] = self.api_version.as_str().into();
         value["kind"] = self.kind.as_str().into();
         let decoded = value.clone();
-        (self.hooks.default)(&mut value);
-        (self.hooks.default_stored)(&mut value);
-        self.behaviour.default_stored(&mut value, self.primary_family);
+        self.apply_defaults(&mut value);
         let mut lacks_defaults = value != decoded;
         if lacks_defaults {
             value = self.normalize(value)?;
             lacks_defaults = value != decoded;
         }
-        let fields = self.extract.map(|extract| extract(&value)).unwrap_or_default();
         Ok(ReadObject {
             json: Bytes::from(serde_json::to_vec(&value)?),
-            fields: fields.into_iter().map(|(name, text)| (Cow::Borrowed(name), text)).collect(),
+            fields: self.selectable_fields(&value),
             is_outdated: lacks_defaults || old.is_some_and(|old| !old.is_still_written),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn object(set: &str) -> Vec<u8> {
+        let entry = format!(r#"{{"fieldsType":"FieldsV1","fieldsV1":{set},"manager":"m"}}"#);
+        format!(r#"{{"metadata":{{"managedFields":[{entry},{entry}]}},"fieldsV1":1}}"#).into_bytes()
+    }
+
+    #[test]
+    fn only_plain_sets_of_field_owners_are_skipped_when_an_object_is_read() {
+        let plain = r#"{"f:spec":{"k:{\"name\":\"a}\\\"}":{".":{}}}}"#;
+        assert_eq!(without_field_owners(&object(plain)), Some(object("{}")));
+        let deep = r#"{"a":"#.repeat(200) + "{}" + &"}".repeat(200);
+        for odd in [&deep, "null", "\"\"", "{\n}", "{:}", r#"{"a":1e999}"#, r#"{"\ud800":{}}"#] {
+            assert_eq!(without_field_owners(&object(odd)), None, "{odd}");
+        }
     }
 }

@@ -8,20 +8,22 @@
 //!
 //! Must not know: readers and watchers.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
 use super::limits::{
-    DECRYPT_RETRY_INTERVAL, FILL_PAGE, IDLE_PROGRESS, PROGRESS_RETRY_INTERVAL, RETRY_PAUSE,
-    RETRY_PAUSE_MAX,
+    DECRYPT_RETRY_INTERVAL, FILL_PAGE, FILL_THREADS, IDLE_PROGRESS, PROGRESS_RETRY_INTERVAL,
+    RETRY_PAUSE, RETRY_PAUSE_MAX,
 };
 use super::recent::{Event, EventKind};
 use super::snapshot::CacheSnapshot;
 use super::state::{CacheUpdate, SharedCache};
-use super::{ObjectError, unreadable};
+use super::{Object, ObjectError, unreadable};
 use crate::storage::{
     ChangeBatch, ChangeKind, KeyChange, PageRequest, Revision, StorageError, StorageWatch,
     StoredValue, WatchFrom,
@@ -52,7 +54,7 @@ pub(super) async fn run(shared: Arc<SharedCache>) {
 }
 
 /// Fills the cache and follows the watch. Returns when the cache must be reloaded.
-async fn fill_and_follow(shared: &SharedCache, restores_seen: u64) {
+async fn fill_and_follow(shared: &Arc<SharedCache>, restores_seen: u64) {
     let (prefix, mut delay) = (&shared.shape.prefix, RETRY_PAUSE);
     loop {
         let read = read_all(shared).await;
@@ -76,25 +78,34 @@ async fn back_off(delay: &mut Duration) {
 }
 
 /// Reads all objects under the prefix at a single revision.
-async fn read_all(shared: &SharedCache) -> Result<(CacheSnapshot, Revision), StorageError> {
+async fn read_all(shared: &Arc<SharedCache>) -> Result<(CacheSnapshot, Revision), StorageError> {
     let prefix = &shared.shape.prefix;
     let (mut objects, mut revision, mut start) = (Vec::new(), Revision::NONE, None::<String>);
+    let mut decoding = VecDeque::new();
     loop {
         let page = PageRequest { prefix, start: start.as_deref(), limit: FILL_PAGE, revision };
         let response = shared.storage.page(page).await?;
         revision = response.revision;
         start = response.items.last().map(|last| format!("{}\0", last.key));
-        let read =
-            |stored| shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key));
-        objects.extend(
-            response.items.iter().filter_map(|it| read(it).inspect_err(log_unreadable).ok()),
-        );
-        if !response.more {
+        while decoding.len() > if response.more { FILL_THREADS - 1 } else { 0 } {
+            let page: JoinHandle<Vec<_>> = decoding.pop_front().expect("it is not empty");
+            objects.extend(page.await.map_err(|_| StorageError::unavailable("decoding failed"))?);
+        }
+        if response.more {
+            let shared = Arc::clone(shared);
+            decoding.push_back(spawn_blocking(move || decode(&shared, &response.items)));
+        } else {
+            objects.extend(decode(shared, &response.items));
             unreadable::check_key(unreadable::undecryptable(objects.iter()))?;
             objects.iter().filter_map(|object| object.read_error()).for_each(log_unreadable);
             return Ok((CacheSnapshot::from_sorted(objects), revision));
         }
     }
+}
+
+fn decode(shared: &SharedCache, page: &[StoredValue]) -> Vec<Arc<Object>> {
+    let read = |stored| shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key));
+    page.iter().filter_map(|it| read(it).inspect_err(log_unreadable).ok()).collect()
 }
 
 /// Logs an unreadable value, which an operator must repair or delete.

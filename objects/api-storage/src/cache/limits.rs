@@ -14,7 +14,7 @@ pub(super) const RECENT_BYTES_MAX: usize = 256 << 20;
 /// The number and total size up to which changes older than `RECENT_AGE` are still kept, because so
 /// few changes cost little memory.
 pub(super) const OLDER_MAX: usize = 4096;
-pub(super) const OLDER_BYTES_MAX: usize = 32 << 20;
+pub(super) const OLDER_BYTES_MAX: usize = 2 << 20;
 pub(super) const RECENT_MIN: usize = 256;
 /// The maximum number of changes that a watcher takes from the ring at once. A watcher buffers no
 /// more than this.
@@ -27,6 +27,8 @@ pub(super) const CHUNK_MAX: usize = 256;
 /// The page sizes for filling the cache and for serving a list from the store.
 pub(super) const FILL_PAGE: usize = 1000;
 pub(super) const PAGE_MAX: usize = 10_000;
+/// The number of pages that are decoded at a time while the cache of a large resource is filled.
+pub(super) const FILL_THREADS: usize = 4;
 /// The maximum time that a read waits for the cache to reach its revision.
 ///
 /// *Source*: kube-apiserver waits three seconds, then tells the client to retry after one second.

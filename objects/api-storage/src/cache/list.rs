@@ -15,8 +15,8 @@ use super::query::{invalid_resource_version, parse_resource_version};
 use super::snapshot::CacheSnapshot;
 use super::state::SharedCache;
 use super::token::ContinueToken;
-use super::{CacheError, ListPage, ListQuery, Match, Object, unreadable};
-use crate::storage::{PageRequest, Revision, StorageError};
+use super::{CacheError, ListPage, ListQuery, Match, Object, ObjectError, unreadable};
+use crate::storage::{PageRequest, Revision, StorageError, StoredValue};
 
 /// The revision that a list request selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,17 +102,15 @@ impl<'a> ListPlan<'a> {
         if self.selects_all() {
             items.reserve(limit.min(snapshot.distance(from, to)));
         }
-        let mut seen = 0;
-        for object in snapshot.between(from, to) {
-            if items.len() == limit {
-                break;
-            }
-            seen += 1;
-            if self.matches(object) {
-                items.push(Arc::clone(object));
-            }
+        let mut select = |objects: &mut dyn Iterator<Item = &Arc<Object>>| {
+            items.extend(objects.filter(|object| self.matches(object)).take(limit).cloned());
+        };
+        match self.query.selection.term(self.query.name.as_deref()) {
+            Some(term) => select(&mut snapshot.between_with(from, to, &term)),
+            None => select(&mut snapshot.between(from, to)),
         }
-        let left = if limit == usize::MAX { 0 } else { snapshot.distance(from, to) - seen };
+        let last = items.last().filter(|_| items.len() == limit);
+        let left = last.map_or(0, |it| snapshot.distance(snapshot.seek(it.relative_key()), to) - 1);
         self.build_page(items, revision, left)
     }
 
@@ -196,16 +194,15 @@ async fn list_from_store(
         revision = response.revision;
         let (mut seen, got) = (0, response.items.len());
         let mut stand_ins = Vec::new();
+        // After a restore, an equal revision does not imply an equal object.
+        let restores = *shared.restores.subscribe().borrow();
+        let may_reuse = shared.with_state(|state| state.restores_seen == restores);
         for stored in &response.items {
             if plan.limit != 0 && items.len() == plan.limit {
                 break;
             }
             seen += 1;
-            let Ok(object) =
-                shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key))
-            else {
-                continue;
-            };
+            let Ok(object) = read_unless_cached(shared, stored, may_reuse) else { continue };
             stand_ins.extend(object.read_error().map(|_| Arc::clone(&object)));
             if plan.matches(&object) {
                 items.push(object);
@@ -235,6 +232,19 @@ async fn list_from_store(
         }
         start = response.items.last().map(|last| format!("{}\0", last.key));
         size = (size * 2).min(PAGE_MAX);
+    }
+}
+
+/// Decodes a stored value, unless the cache has the same revision of the object.
+fn read_unless_cached(
+    shared: &SharedCache,
+    stored: &StoredValue,
+    may_reuse: bool,
+) -> Result<Arc<Object>, ObjectError> {
+    let key = shared.shape.relative_key_of(&stored.key).filter(|_| may_reuse);
+    match key.and_then(|key| shared.cached(key)) {
+        Some(it) if it.revision() == stored.revision && it.read_error().is_none() => Ok(it),
+        _ => shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key)),
     }
 }
 

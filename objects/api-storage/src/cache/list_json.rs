@@ -70,7 +70,7 @@ impl ListJson {
         out.put_slice(std::mem::take(&mut self.head).as_bytes());
         while let Some(item) = self.items.next() {
             out.put_slice(self.item_head.as_bytes());
-            out.put_slice(item.body());
+            item.body().put(&mut out);
             let Some(next) = self.items.as_slice().first() else { break };
             out.put_u8(b',');
             if out.len() + self.item_head.len() + next.body().len() + TAIL.len() > bytes_max {

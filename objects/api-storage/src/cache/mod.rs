@@ -15,6 +15,8 @@
 //!
 //! Must not know: HTTP; the structure of any kind; selector syntax.
 
+mod body;
+mod chunk;
 mod contents;
 mod error;
 mod fill;
@@ -28,12 +30,15 @@ mod query;
 mod recent;
 mod restores;
 mod scan;
+mod sleepers;
 mod snapshot;
 mod state;
 mod token;
 mod unreadable;
 mod watcher;
 
+#[cfg(test)]
+mod field_tests;
 #[cfg(test)]
 mod restore_tests;
 #[cfg(test)]
@@ -56,6 +61,7 @@ pub use object::{
 pub use query::parse_uint_error;
 pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};
 pub use restores::Restores;
+pub use scan::find_member;
 pub use watcher::{WatchEvent, WatchedObject, Watcher};
 
 use self::query::parse_resource_version;

@@ -19,6 +19,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Deserialize;
 use serde_json::json;
 
+use super::body::ObjectBody;
 use super::scan::{JsonMember, members};
 use crate::storage::{Revision, StoredValue};
 
@@ -137,7 +138,7 @@ pub struct Object {
     kind: Box<str>,
     api_version: Box<str>,
     revision: Revision,
-    body: Bytes,
+    body: ObjectBody,
     /// The byte range of the revision's digits within the body.
     revision_range: Range<usize>,
     uid: Box<str>,
@@ -218,7 +219,7 @@ impl Object {
         json: &[u8],
         revision: Revision,
     ) -> Result<Object, InvalidObject> {
-        let (read, fields, is_outdated) = match (&shape.reader, shape.fields) {
+        let (read, mut fields, is_outdated) = match (&shape.reader, shape.fields) {
             (Some(reader), _) => {
                 let read = reader.read(json)?;
                 (Some(read.json), read.fields, read.is_outdated)
@@ -230,6 +231,7 @@ impl Object {
             }
             (None, None) => (None, Vec::new(), false),
         };
+        fields.shrink_to_fit();
         let json = read.as_deref().unwrap_or(json);
         let top = members(json, 0).ok_or(InvalidObject::NotAnObject)?;
         let find = |name: &[u8]| top.iter().find(|member| member.name == name);
@@ -247,7 +249,7 @@ impl Object {
             kind: text(b"kind")?,
             api_version: text(b"apiVersion")?,
             revision,
-            body,
+            body: ObjectBody::new(&body),
             revision_range,
             uid: index.uid.into(),
             labels: index.labels.unwrap_or_default(),
@@ -262,23 +264,22 @@ impl Object {
     /// object is deleted or stops matching their selector.
     #[must_use]
     pub(super) fn at_revision(&self, revision: Revision) -> Object {
+        let mut old = BytesMut::with_capacity(self.body.len());
+        self.body.put(&mut old);
         // Invariant: the body holds the object's revision.
-        debug_assert_eq!(
-            &self.body[self.revision_range.clone()],
-            self.revision.to_string().as_bytes()
-        );
+        debug_assert_eq!(&old[self.revision_range.clone()], self.revision.to_string().as_bytes());
         let digits = revision.to_string();
         let mut body = BytesMut::with_capacity(self.body.len() + digits.len());
-        body.put_slice(&self.body[..self.revision_range.start]);
+        body.put_slice(&old[..self.revision_range.start]);
         body.put_slice(digits.as_bytes());
-        body.put_slice(&self.body[self.revision_range.end..]);
+        body.put_slice(&old[self.revision_range.end..]);
         Object {
             relative_key: self.relative_key.clone(),
             name_offset: self.name_offset,
             kind: self.kind.clone(),
             api_version: self.api_version.clone(),
             revision,
-            body: body.freeze(),
+            body: ObjectBody::new(&body),
             revision_range: self.revision_range.start..self.revision_range.start + digits.len(),
             uid: self.uid.clone(),
             labels: self.labels.clone(),
@@ -353,11 +354,14 @@ impl Object {
         }
     }
 
-    /// Returns the JSON that follows `"kind":…,"apiVersion":…,`, which is all other fields and the
-    /// closing brace.
-    #[must_use]
-    pub fn body(&self) -> &Bytes {
+    pub(super) fn body(&self) -> &ObjectBody {
         &self.body
+    }
+
+    /// Returns the length of the object's JSON, without its kind and version.
+    #[must_use]
+    pub fn json_bytes(&self) -> usize {
+        self.body.len()
     }
 
     /// Returns the object's JSON in the stored version, including the revision.
@@ -391,7 +395,7 @@ impl Object {
         out.put_slice(b",\"apiVersion\":");
         out.put_slice(api_version.as_bytes());
         out.put_slice(b",");
-        out.put_slice(&self.body);
+        self.body.put(out);
     }
 
     /// Appends the object's JSON in the stored version to `out`.

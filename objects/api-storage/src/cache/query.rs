@@ -11,33 +11,55 @@ use crate::storage::Revision;
 
 /// A filter on objects, applied in addition to the namespace and the name.
 #[derive(Clone, Default)]
-pub enum Selection {
-    /// Selects all objects.
-    #[default]
-    All,
-    /// Selects the objects that satisfy a predicate, which implements label and field selectors.
-    By(Arc<dyn Fn(&Object) -> bool + Send + Sync>),
+pub struct Selection {
+    /// The implementation of the label and field selectors. `None` selects all objects.
+    predicate: Option<Arc<ObjectPredicate>>,
+    term: Option<FieldValue>,
+}
+
+type ObjectPredicate = dyn Fn(&Object) -> bool + Send + Sync;
+
+/// A selectable field with a value. The cache finds the objects and the changes that have it
+/// without examining the others.
+#[derive(Debug, Clone)]
+pub(super) struct FieldValue {
+    pub(super) field: String,
+    pub(super) value: String,
+}
+
+impl FieldValue {
+    pub(super) fn new(field: &str, value: &str) -> Self {
+        Self { field: field.to_owned(), value: value.to_owned() }
+    }
 }
 
 impl Selection {
     /// Creates a selection from a predicate.
     pub fn by(matches: impl Fn(&Object) -> bool + Send + Sync + 'static) -> Self {
-        Selection::By(Arc::new(matches))
+        Selection { predicate: Some(Arc::new(matches)), term: None }
+    }
+
+    /// Declares that the predicate accepts only objects in which `field` has this value.
+    #[must_use]
+    pub fn requiring(self, field: &str, value: &str) -> Self {
+        Selection { term: Some(FieldValue::new(field, value)), ..self }
     }
 
     /// Returns whether the selection has no filter.
     #[must_use]
     pub fn is_all(&self) -> bool {
-        matches!(self, Selection::All)
+        self.predicate.is_none()
     }
 
     /// Returns whether the object is selected.
     #[must_use]
     pub fn matches(&self, object: &Object) -> bool {
-        match self {
-            Selection::All => true,
-            Selection::By(matches) => matches(object),
-        }
+        self.predicate.as_ref().is_none_or(|matches| matches(object))
+    }
+
+    /// Returns a field value that all results of a query with this selection and name have.
+    pub(super) fn term(&self, name: Option<&str>) -> Option<FieldValue> {
+        name.map(|name| FieldValue::new("metadata.name", name)).or_else(|| self.term.clone())
     }
 }
 

@@ -137,7 +137,7 @@ impl Recent {
         self.floor
     }
 
-    /// Appends a change, and evicts the oldest changes that exceed the age, count and size limits.
+    /// Appends a change, and evicts older changes if needed.
     pub(super) fn push(&mut self, event: Arc<Event>, now: Instant) {
         // Invariant: changes are ordered by revision. The store guarantees this, but it may be
         // another process, so only debug builds check it.
@@ -149,6 +149,11 @@ impl Recent {
         );
         self.bytes += event.bytes();
         self.events.push_back((now, event));
+        self.evict(now);
+    }
+
+    /// Evicts the oldest changes that exceed the age, count and size limits.
+    pub(super) fn evict(&mut self, now: Instant) {
         while self.is_too_full(now) {
             let Some((_, oldest)) = self.events.pop_front() else { return };
             self.bytes -= oldest.bytes();

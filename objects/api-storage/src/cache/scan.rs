@@ -21,6 +21,22 @@ pub(super) struct JsonMember<'a> {
 /// Returns the members of the JSON object that starts at `at`, or `None` if the object is
 /// incomplete.
 pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<JsonMember<'_>>> {
+    members_up_to(json, at, None)
+}
+
+/// Returns the position of the value at a path of member names. It reads no further than needed.
+pub fn find_member(json: &[u8], path: &[&str]) -> Option<Range<usize>> {
+    path.iter().try_fold(0..json.len(), |object, name| {
+        let last = members_up_to(json, object.start, Some(name.as_bytes()))?.pop()?;
+        (last.name == name.as_bytes()).then_some(last.value)
+    })
+}
+
+fn members_up_to<'a>(
+    json: &'a [u8],
+    at: usize,
+    last: Option<&[u8]>,
+) -> Option<Vec<JsonMember<'a>>> {
     let mut found = Vec::new();
     let mut at = skip_space(json, expect(json, skip_space(json, at), b'{')?);
     if json.get(at) == Some(&b'}') {
@@ -35,6 +51,7 @@ pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<JsonMember<'_>>> {
         found.push(JsonMember { name, whole: start..value_end, value: value_start..value_end });
         at = skip_space(json, value_end);
         match json.get(at)? {
+            _ if last == Some(name) => return Some(found),
             b',' => at = skip_space(json, at + 1),
             b'}' => return Some(found),
             _ => return None,

@@ -12,9 +12,9 @@
 use std::sync::Arc;
 
 use super::Object;
+use super::chunk::Chunk;
 use super::limits::CHUNK_MAX;
-
-type Chunk = Vec<Arc<Object>>;
+use super::query::FieldValue;
 
 /// All objects of a resource at one point in time. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
@@ -36,7 +36,8 @@ impl CacheSnapshot {
         debug_assert!(objects.is_sorted_by(|a, b| a.relative_key() < b.relative_key()));
         let count = objects.len();
         // Fill chunks only halfway, to leave space for later inserts.
-        let chunks = objects.chunks(CHUNK_MAX / 2).map(|chunk| Arc::new(chunk.to_vec())).collect();
+        let chunks =
+            objects.chunks(CHUNK_MAX / 2).map(|chunk| Chunk::new(chunk.to_vec())).collect();
         CacheSnapshot { chunks: Arc::new(chunks), count }
     }
 
@@ -56,7 +57,7 @@ impl CacheSnapshot {
     pub(super) fn insert(&mut self, object: Arc<Object>) -> Option<Arc<Object>> {
         let chunks = Arc::make_mut(&mut self.chunks);
         let Some(at) = chunk_of(chunks, object.relative_key()) else {
-            chunks.push(Arc::new(vec![object]));
+            chunks.push(Chunk::new(vec![object]));
             self.count += 1;
             return None;
         };
@@ -65,7 +66,7 @@ impl CacheSnapshot {
             chunks.get(at + 1).is_none_or(|next| object.relative_key() < next[0].relative_key()),
             "{object:?} does not belong in chunk {at}"
         );
-        let chunk = Arc::make_mut(&mut chunks[at]);
+        let chunk = Chunk::edit(&mut chunks[at]);
         match chunk.binary_search_by(|other| other.relative_key().cmp(object.relative_key())) {
             Ok(index) => Some(std::mem::replace(&mut chunk[index], object)),
             Err(index) => {
@@ -74,7 +75,7 @@ impl CacheSnapshot {
                 self.count += 1;
                 if chunk.len() > CHUNK_MAX {
                     let upper = chunk.split_off(CHUNK_MAX / 2);
-                    chunks.insert(at + 1, Arc::new(upper));
+                    chunks.insert(at + 1, Chunk::new(upper));
                 }
                 None
             }
@@ -86,7 +87,7 @@ impl CacheSnapshot {
         self.get(key)?;
         let chunks = Arc::make_mut(&mut self.chunks);
         let at = chunk_of(chunks, key)?;
-        let chunk = Arc::make_mut(&mut chunks[at]);
+        let chunk = Chunk::edit(&mut chunks[at]);
         let index = chunk.binary_search_by(|object| object.relative_key().cmp(key)).ok()?;
         let removed = chunk.remove(index);
         if chunk.is_empty() {
@@ -144,6 +145,22 @@ impl CacheSnapshot {
             let (object, next) = self.at(position).filter(|_| position < to)?;
             position = next;
             Some(object)
+        })
+    }
+
+    /// Iterates over the objects between two positions, and skips almost all of them that lack the
+    /// field value.
+    pub(super) fn between_with(
+        &self,
+        from: SnapshotPosition,
+        to: SnapshotPosition,
+        term: &FieldValue,
+    ) -> impl Iterator<Item = &Arc<Object>> {
+        let chunks = self.chunks.iter().enumerate().take(to.chunk + 1).skip(from.chunk);
+        chunks.flat_map(move |(chunk, objects)| {
+            let is_inside = move |index| (from..to).contains(&SnapshotPosition { chunk, index });
+            let found = objects.find(term).into_iter().filter(move |index| is_inside(*index));
+            found.map(|index| &objects[index])
         })
     }
 
@@ -231,6 +248,10 @@ mod tests {
             let seen: Vec<_> = snapshot.between(from, to).map(|o| o.relative_key()).collect();
             assert_eq!(seen, wanted);
             assert_eq!(snapshot.distance(from, to), wanted.len());
+            let term = FieldValue::new("metadata.namespace", prefix.trim_end_matches('/'));
+            let found = snapshot.between_with(all.0, all.1, &term).map(|o| o.relative_key());
+            assert_eq!(found.collect::<Vec<_>>(), wanted);
+            assert_eq!(snapshot.between_with(to, all.1, &term).count(), 0);
         }
         for (object_key, revision) in model.iter().step_by(17) {
             assert_eq!(snapshot.get(object_key).map(|o| o.revision().0), Some(*revision));
@@ -263,6 +284,7 @@ mod tests {
                     SnapshotStep::Keep if kept.len() < 20 => {
                         kept.push((snapshot.clone(), model.clone()));
                     }
+                    SnapshotStep::Keep if at % 16 == 0 => check(&snapshot, &model),
                     SnapshotStep::Keep => {}
                 }
             }

@@ -10,11 +10,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 
 use super::limits::{FRESH_TIMEOUT, PROGRESS_RETRY_INTERVAL, RETRY_AFTER_SECONDS, STATES_MAX};
 use super::recent::{Event, EventKind, Recent};
+use super::sleepers::Sleepers;
 use super::snapshot::CacheSnapshot;
 use super::{CacheError, Object, ObjectShape, Restores};
 use crate::storage::{Revision, Storage};
@@ -28,6 +29,8 @@ pub(super) struct SharedCache {
     synced: watch::Sender<Revision>,
     /// A counter that is incremented on every change and every reload, to wake watchers.
     changes: watch::Sender<u64>,
+    /// The watchers that ignore `changes`. Order: lock `state` before `sleepers`.
+    pub(super) sleepers: Mutex<Sleepers>,
     /// A signal that a reader is waiting for a revision. The task then requests a progress
     /// notification from the store.
     pub(super) progress_needed: Notify,
@@ -91,6 +94,7 @@ impl SharedCache {
             state: RwLock::new(state),
             synced: watch::Sender::new(Revision::NONE),
             changes: watch::Sender::new(0),
+            sleepers: Mutex::default(),
             progress_needed: Notify::new(),
             supports_progress: AtomicBool::new(true),
             lacks_key: AtomicBool::new(false),
@@ -127,6 +131,7 @@ impl SharedCache {
         state.snapshot = snapshot;
         state.earlier.clear();
         state.recent = Recent::new(revision, state.recent.end());
+        self.sleepers.lock().wake_all();
         drop(state);
         self.notify_readers(revision);
     }
@@ -157,7 +162,10 @@ impl SharedCache {
         state.synced = state.synced.max(update.synced);
         let synced = state.synced;
         let now = std::time::Instant::now();
+        let has_events = !update.events.is_empty();
+        state.recent.evict(now);
         for event in update.events {
+            self.sleepers.lock().wake(&event, state.recent.end());
             let object = &event.object;
             if object.read_error().is_some() && event.kind != EventKind::Deleted {
                 state.unreadable.insert(object.relative_key().to_owned(), Arc::clone(object));
@@ -170,12 +178,17 @@ impl SharedCache {
         assert!(state.since <= synced, "the snapshot of {} is ahead of {synced}", state.since);
         assert!(state.unreadable.len() <= state.snapshot.len(), "a stand-in outlived its object");
         drop(state);
-        self.notify_readers(synced);
+        if has_events {
+            self.notify_readers(synced);
+        } else {
+            self.synced.send_replace(synced);
+        }
     }
 
     /// Closes all watchers because the cache is shutting down.
     pub(super) fn close(&self) {
         self.state.write().closed = true;
+        self.sleepers.lock().wake_all();
         self.changes.send_modify(|count| *count += 1);
     }
 

@@ -18,8 +18,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use super::limits::{BOOKMARK_BEFORE_END, BOOKMARK_INTERVAL, TAKE_MAX};
-use super::query::parse_resource_version;
+use super::query::{FieldValue, parse_resource_version};
 use super::recent::{Event, EventKind};
+use super::sleepers::Sleeper;
 use super::snapshot::{CacheSnapshot, SnapshotPosition};
 use super::state::{CacheState, SharedCache};
 use super::{CacheError, Object, Selection, WatchQuery};
@@ -83,6 +84,10 @@ pub struct Watcher {
     namespace: Option<String>,
     name: Option<String>,
     selection: Selection,
+    /// A field value that all selected objects have, if there is one.
+    term: Option<FieldValue>,
+    /// Set while the watcher skips the changes that lack `term`.
+    sleeper: Option<Sleeper>,
     with_placeholders: bool,
     /// The queued events, which are sent before any other events.
     ready: VecDeque<WatchEvent>,
@@ -135,10 +140,15 @@ pub(super) async fn open(
     let initial = query.send_initial_events;
     let begin = |requested| shared.with_state(|state| watcher.begin(state, requested, initial));
     match requested.and_then(begin) {
-        Ok(WatchOrigin::State(snapshot, revision)) => {
+        Ok(WatchOrigin::State(mut snapshot, revision)) => {
             let bookmark = (query.bookmarks && initial == Some(true)).then_some(revision);
             let scope = watcher.namespace.as_ref().map(|namespace| format!("{namespace}/"));
-            let (at, to) = snapshot.range(scope.as_deref().unwrap_or_default());
+            let (mut at, mut to) = snapshot.range(scope.as_deref().unwrap_or_default());
+            if let Some(term) = query.selection.term(query.name.as_deref()) {
+                let candidates = snapshot.between_with(at, to, &term).cloned().collect();
+                snapshot = CacheSnapshot::from_sorted(candidates);
+                (at, to) = snapshot.range("");
+            }
             watcher.initial = Some(Initial { snapshot, at, to, bookmark });
         }
         Ok(WatchOrigin::AfterRevision) => {}
@@ -192,13 +202,17 @@ async fn start_revision(shared: &SharedCache, query: &WatchQuery) -> Result<Revi
 
 impl Watcher {
     fn new(shared: &Arc<SharedCache>, query: &WatchQuery) -> Self {
-        let namespaced = shared.shape.namespaced;
+        let namespace = query.namespace.clone().filter(|_| shared.shape.namespaced);
+        let in_namespace = || Some(FieldValue::new("metadata.namespace", namespace.as_deref()?));
+        let term = query.selection.term(query.name.as_deref()).or_else(in_namespace);
         let end = query.timeout.map(|timeout| Instant::now() + timeout);
         let mut watcher = Watcher {
             shared: Arc::clone(shared),
             changes: shared.subscribe(),
             generation: 0,
-            namespace: query.namespace.clone().filter(|_| namespaced),
+            namespace,
+            term,
+            sleeper: None,
             name: query.name.clone(),
             selection: query.selection.clone(),
             with_placeholders: query.with_placeholders,
@@ -262,7 +276,7 @@ impl Watcher {
                 return None;
             }
             self.changes.borrow_and_update();
-            if self.read() {
+            if self.sleeper.is_none() && self.read() {
                 continue;
             }
             self.wait().await;
@@ -312,6 +326,9 @@ impl Watcher {
             } else if state.generation != self.generation {
                 RecentLookup::Expired(state.recent.floor())
             } else {
+                if let Some(term) = self.term.as_ref().filter(|_| self.next == state.recent.end()) {
+                    self.sleeper = Some(self.shared.sleepers.lock().add(term));
+                }
                 RecentLookup::Events(state.recent.take(self.next, TAKE_MAX))
             }
         });
@@ -359,14 +376,19 @@ impl Watcher {
     }
 
     async fn wait(&mut self) {
+        let first_change = async {
+            match &mut self.sleeper {
+                Some(sleeper) => (&mut sleeper.first_change).await.ok(),
+                None => self.changes.changed().await.ok().and(None),
+            }
+        };
         tokio::select! {
             // Order: check the timers first, because a constant stream of changes would otherwise
             // starve them.
             biased;
             () = wait_for_timer(self.end.as_mut()) => self.is_finished = true,
             () = wait_for_timer(self.bookmarks.as_mut()) => self.bookmark(),
-            // The sender lives as long as `shared`.
-            _ = self.changes.changed() => {}
+            first = first_change => (self.sleeper, self.next) = (None, first.unwrap_or(self.next)),
         }
     }
 
@@ -374,10 +396,12 @@ impl Watcher {
     fn bookmark(&mut self) {
         let (generation, next) = (self.generation, self.next);
         let synced = self.shared.with_state(|state| {
-            let caught_up = state.generation == generation && state.recent.end() == next;
-            caught_up.then_some(state.synced)
+            let is_asleep = self.sleeper.as_ref().is_some_and(|it| it.first_change.is_empty());
+            let caught_up = is_asleep || state.recent.end() == next;
+            (caught_up && !state.closed && state.generation == generation).then_some(state.synced)
         });
         if let Some(revision) = synced.filter(|synced| *synced >= self.after) {
+            self.after = revision;
             self.ready.push_back(WatchEvent::Bookmark { revision, initial_events_end: false });
         }
         let next = self.next_bookmark();
@@ -394,6 +418,14 @@ impl Watcher {
         match last {
             Some(last) if now < last && last < usual => last,
             _ => usual,
+        }
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        if let (Some(term), Some(sleeper)) = (&self.term, &self.sleeper) {
+            self.shared.sleepers.lock().remove(term, sleeper);
         }
     }
 }

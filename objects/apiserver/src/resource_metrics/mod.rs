@@ -89,6 +89,7 @@ impl Behaviour for SimulatedMetrics {
         let nodes = core("nodes")?;
         let mut reporting: HashMap<String, bool> = HashMap::new();
         for object in std::mem::take(&mut listed.items) {
+            tokio::task::coop::consume_budget().await;
             let node = if resource.namespaced() { node_of(&object) } else { object.name() };
             let reports = || registry.cache(&nodes).peek(None, node).is_some_and(|it| reports(&it));
             if !*reporting.entry(node.to_owned()).or_insert_with(reports) {

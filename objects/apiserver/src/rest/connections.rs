@@ -16,7 +16,7 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -43,6 +43,10 @@ const STREAM_ERRORS_MAX: usize = 100_000;
 /// for each of a user's groups.
 const HEADER_LINES_MAX: usize = 4096;
 
+/// The number of TLS handshakes that may begin before other tasks run again. Without this limit,
+/// every request would wait behind the handshakes of thousands of nodes that reconnect at once.
+const HANDSHAKES_AT_ONCE: usize = 4;
+
 /// A function that returns the current TLS configuration for a new connection.
 type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
 
@@ -62,13 +66,15 @@ pub fn accept_connections(listener: TcpListener, connections_max: usize) -> Conn
 /// Serves connections until shutdown, and returns once they have closed.
 pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc<ApiState>) {
     let (shutdown, mut connections) = (state.shutdown.clone(), JoinSet::new());
+    let turns = Arc::new(Semaphore::new(HANDSHAKES_AT_ONCE));
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             Some((socket, permit)) = incoming.next() => {
                 let stream = CountedSocket { socket, _permit: permit };
-                connections.spawn(connection(stream, Arc::clone(&tls), Arc::clone(&state)));
+                let (tls, turns) = (Arc::clone(&tls), Arc::clone(&turns));
+                connections.spawn(connection(stream, tls, turns, Arc::clone(&state)));
             }
         }
     }
@@ -83,10 +89,20 @@ pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc
     }
 }
 
-async fn connection(stream: CountedSocket, tls: CurrentTls, state: Arc<ApiState>) {
+async fn connection(
+    stream: CountedSocket,
+    tls: CurrentTls,
+    turns: Arc<Semaphore>,
+    state: Arc<ApiState>,
+) {
     let handshake = async {
         stream.socket.set_nodelay(true)?;
         socket2::SockRef::from(&stream.socket).set_tcp_keepalive(&TCP_KEEPALIVE)?;
+        // A turn never waits for the client, so a silent client delays no other.
+        stream.socket.readable().await?;
+        let turn = turns.acquire().await;
+        tokio::task::yield_now().await;
+        drop(turn);
         TlsAcceptor::from(tls()).accept(stream).await
     };
     let stream = tokio::select! {

@@ -24,7 +24,7 @@ pub(super) fn decoded_bytes(
     if request.sends_cached_json(form) {
         return 0;
     }
-    listed.items.iter().map(|item| item.body().len()).sum()
+    listed.items.iter().map(|item| item.json_bytes()).sum()
 }
 
 /// Builds the response to a list request.

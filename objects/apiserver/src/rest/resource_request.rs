@@ -196,7 +196,7 @@ impl ResourceRequest<'_> {
         }
         let namespace = resource.namespaced().then_some(namespace.as_str());
         let object = self.state.registry.cache(resource).peek(namespace, name);
-        object.map_or(0, |object| object.body().len())
+        object.map_or(0, |object| object.json_bytes())
     }
 
     /// Returns whether the response consists of cached bytes that need no decoding.

@@ -6,7 +6,8 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
 
-const BACKLOG: i32 = 1024;
+/// All nodes may reconnect at once. The kernel lowers this to `net.core.somaxconn`.
+const BACKLOG: i32 = 65_535;
 
 /// Listens on an address. Compat: as in Go, both `0.0.0.0` and `::` stand for all addresses of both
 /// IP families, and for all IPv4 addresses on a machine without IPv6.

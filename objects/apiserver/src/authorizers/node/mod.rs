@@ -17,7 +17,7 @@ use api_base::access::action::{ActedOn, Action, ActionObject};
 use api_base::access::authz::{Authorizer, KnownRules};
 use api_base::access::rule::PolicyRule;
 use api_base::access::user::{User, node_of};
-use api_storage::cache::{FollowEvent, Object};
+use api_storage::cache::{FollowEvent, Object, find_member};
 use async_trait::async_trait;
 use parking_lot::RwLock;
 use registry::Registry;
@@ -293,8 +293,18 @@ fn authorize_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Denial
 
 /// Returns the edges that an object adds to the graph from objects to nodes.
 fn edges_of(resource: &'static str, object: &Object) -> Vec<(RelatedObject, RelationEnd)> {
+    if object.field("spec.nodeName") == Some("") {
+        return Vec::new();
+    }
+    // These parts refer to no object, and take most of the time to parse.
+    let mut json = Vec::from(object.json());
+    for path in [["metadata", "managedFields"], ["status", "containerStatuses"]] {
+        if let Some(part) = find_member(&json, &path) {
+            json.splice(part, *b"null");
+        }
+    }
     // Parsing cannot fail, because a cache holds only valid JSON.
-    let value: Value = serde_json::from_slice(&object.json()).unwrap_or_default();
+    let value: Value = serde_json::from_slice(&json).unwrap_or_default();
     let own = RelatedObject::new(resource, object.namespace().unwrap_or_default(), object.name());
     if resource == "persistentvolumes" {
         let Some((claim, secrets)) = references::of_persistent_volume(&value) else {
