@@ -82,14 +82,16 @@ impl PodRunner {
 
     fn pod_changed(&self, change: &Change<Pod>) {
         let pod = change.object();
+        if let Change::Updated { old, .. } = change
+            && old.metadata.uid != pod.metadata.uid
+        {
+            self.forget(old);
+        }
         let Some(uid) = pod.metadata.uid.as_deref().filter(|_| node_name(pod).is_some()) else {
             return;
         };
         match change {
-            Change::Deleted(_) => {
-                self.annotated.lock().remove(uid);
-                return self.addresses.lock().release(uid);
-            }
+            Change::Deleted(_) => return self.forget(pod),
             Change::Updated { old, .. }
                 if old.annotations().get(probes::FAILING)
                     != pod.annotations().get(probes::FAILING) =>
@@ -105,11 +107,22 @@ impl PodRunner {
         self.queue.add(ObjectKey::of(&**pod));
     }
 
+    fn forget(&self, pod: &Pod) {
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        self.annotated.lock().remove(uid);
+        self.addresses.lock().release(uid);
+    }
+
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key) else { return Ok(None) };
         let node = node_name(&pod).and_then(|name| self.nodes.get(&ObjectKey::new("", name)));
         let Some(node) = node.filter(|it| self.runs_pods(it)) else { return Ok(None) };
         let mut environment = self.build_environment(&pod, &node);
+        if self.pods.get(key).is_none_or(|now| now.metadata.uid != pod.metadata.uid) {
+            // The deletion may have been handled before the addresses were allocated.
+            self.forget(&pod);
+            return Ok(None);
+        }
         let _permit;
         if resize::is_requested(&pod) {
             _permit = self.resizes.acquire().await;

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
+use controller_runtime::informer::pod_details::SCRIPT_ANNOTATION;
 use controller_runtime::times::saturating_add;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, EnvVar, Pod};
 use kube::ResourceExt as _;
 use values::shell::{self, ScriptEnd, ScriptRun};
 
-/// The pod annotation with a script for the containers whose command the simulator does not know.
-const SCRIPT: &str = "engram.dev/script";
 /// The limit on the script's length times the number of containers, because each container
 /// interprets the script separately.
 const SCRIPT_BYTES_MAX: usize = 64 * 1024;
@@ -42,7 +41,7 @@ pub(super) fn simulate_command(pod: &Pod, container: &Container) -> ScriptRun {
 
 /// Simulates the script from the pod's annotation, which replaces an unknown command.
 pub(super) fn simulate_annotation_script(pod: &Pod, container: &Container) -> Option<ScriptRun> {
-    let script = pod.annotations().get(SCRIPT)?;
+    let script = pod.annotations().get(SCRIPT_ANNOTATION)?;
     if script.len().saturating_mul(pod.spec.as_ref()?.containers.len()) > SCRIPT_BYTES_MAX {
         return None;
     }

@@ -28,29 +28,13 @@ use k8s_openapi::api::storage::v1::{
 };
 use k8s_openapi::api::storagemigration::v1::StorageVersionMigration;
 
-use crate::informer::InformerKind;
+use crate::informer::{InformerKind, pod_details};
 use crate::objects::secrets::{is_bootstrap_token, is_token};
 use crate::objects::selector::Labels;
 
 impl InformerKind for Pod {
-    /// Releases unused list capacity. A parsed list has capacity for four items, and a container or
-    /// volume takes kilobytes.
-    fn trim(&mut self) {
-        if let Some(spec) = &mut self.spec {
-            spec.containers.shrink_to_fit();
-            spec.init_containers.iter_mut().for_each(Vec::shrink_to_fit);
-            spec.volumes.iter_mut().for_each(Vec::shrink_to_fit);
-            spec.tolerations.iter_mut().for_each(Vec::shrink_to_fit);
-            for container in &mut spec.containers {
-                container.env.iter_mut().for_each(Vec::shrink_to_fit);
-                container.volume_mounts.iter_mut().for_each(Vec::shrink_to_fit);
-            }
-        }
-        if let Some(status) = &mut self.status {
-            status.container_statuses.iter_mut().for_each(Vec::shrink_to_fit);
-            status.conditions.iter_mut().for_each(Vec::shrink_to_fit);
-        }
-        self.metadata.owner_references.iter_mut().for_each(Vec::shrink_to_fit);
+    fn drop_details(&mut self) {
+        pod_details::drop_details(self);
     }
 
     /// Indexes pods by node name, with the empty string for unscheduled pods.

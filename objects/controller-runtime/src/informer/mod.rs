@@ -12,6 +12,7 @@ mod backoff;
 pub mod cache;
 mod kinds;
 pub mod lookup;
+pub mod pod_details;
 pub mod reflector;
 
 use std::any::Any;
@@ -42,6 +43,10 @@ pub trait InformerKind:
     /// Drops the fields that no controller reads, to save memory. `managedFields` are always
     /// dropped.
     fn trim(&mut self) {}
+
+    /// Drops the fields that only a scheduler extender may read. See
+    /// [`Informers::keep_details`].
+    fn drop_details(&mut self) {}
 
     /// Returns an additional value by which the object can be looked up with [`Informer::indexed`].
     /// Pods return their node name.
@@ -218,11 +223,16 @@ fn stand_in(metadata: ObjectMeta) -> Option<SharedObject> {
     Some(Arc::new(UnreadableObject { metadata, last_read: None }))
 }
 
-fn read<K: InformerKind>(text: &str) -> kube::Result<SharedObject> {
+fn read<K: InformerKind, const KEEPS_DETAILS: bool>(text: &str) -> kube::Result<SharedObject> {
     let mut object: K = parse(text)?;
     object.meta_mut().managed_fields = None;
     object.trim();
-    Ok(Arc::new(object))
+    if !KEEPS_DETAILS {
+        object.drop_details();
+    }
+    // A copy has no unused capacity. A parsed list has space for at least four items, and a
+    // container or a volume takes kilobytes.
+    Ok(Arc::new(object.clone()))
 }
 
 /// All informers of a process. A kind's watch starts when a controller first requests its informer.
@@ -232,6 +242,7 @@ pub struct Informers {
     shutdown: CancellationToken,
     tasks: TaskTracker,
     health: Health,
+    keeps_details: bool,
     /// The cache of each resource, keyed by `plural.group`.
     caches: Arc<Mutex<HashMap<String, Arc<ObjectCache>>>>,
 }
@@ -245,7 +256,12 @@ impl Informers {
         tasks: TaskTracker,
         health: Health,
     ) -> Self {
-        Self { client, shutdown, tasks, health, caches: Arc::default() }
+        Self { client, shutdown, tasks, health, keeps_details: false, caches: Arc::default() }
+    }
+
+    /// Makes the informers that start from now on cache whole pods, as scheduler extenders get them.
+    pub fn keep_details(&mut self) {
+        self.keeps_details = true;
     }
 
     /// Returns the cache of a resource if a controller has already requested its informer.
@@ -256,7 +272,8 @@ impl Informers {
     /// Returns the shared informer of a kind, which covers all namespaces.
     pub fn of<K: InformerKind>(&self) -> Informer<K> {
         let endpoint = Api::<K>::all(self.client.clone()).endpoint;
-        let cache = self.cache_of(&K::group(&()), &K::plural(&()), endpoint, read::<K>);
+        let read = if self.keeps_details { read::<K, true> } else { read::<K, false> };
+        let cache = self.cache_of(&K::group(&()), &K::plural(&()), endpoint, read);
         Informer { cache, kind: PhantomData }
     }
 

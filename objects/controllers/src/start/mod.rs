@@ -69,7 +69,10 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
         health: options.health.clone(),
         clock: Clock::SYSTEM,
     };
-    let (context, options) = (Context::new(client, shared, shutdown), Arc::new(options));
+    let (mut context, options) = (Context::new(client, shared, shutdown), Arc::new(options));
+    if options.scheduler.has_extenders() {
+        context.informers.keep_details();
+    }
     for controller in CONTROLLERS.iter().filter(|entry| options.controllers.contains(entry.name)) {
         let health = context.health.controller(controller.name);
         context.tasks.spawn(health.supervise(start(controller, context.clone(), options.clone())));

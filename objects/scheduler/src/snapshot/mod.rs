@@ -15,7 +15,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Node;
 
 pub(super) use index::{NodeCounts, PodIndex};
-pub(super) use node::{NodeInfo, NodeView};
+pub(super) use node::{HOSTNAME_LABEL, NodeInfo, NodeView, ZONE_LABEL};
 pub(super) use pod::{AffinityEffect, AffinityRule, PodInfo, nominated_node};
 pub(super) use resources::{Resources, is_sidecar};
 
@@ -73,6 +73,7 @@ impl Snapshot {
         }
         node.exists = object.is_some();
         let old = std::mem::replace(&mut node.object, object.unwrap_or_default());
+        node.facts = node::NodeFacts::of(&node.object);
         let status = node.object.status.as_ref();
         node.allocatable = Resources::parse(status.and_then(|it| it.allocatable.as_ref()));
         for (image, _) in images_of(&old) {

@@ -16,6 +16,7 @@ pub(crate) struct NodeInfo {
     /// is empty.
     pub(crate) exists: bool,
     pub(crate) object: Arc<Node>,
+    pub(crate) facts: NodeFacts,
     pub(crate) allocatable: Resources,
     pub(crate) requests: Resources,
     pub(crate) score_requests: Resources,
@@ -24,12 +25,44 @@ pub(crate) struct NodeInfo {
     pub(crate) nominees: Vec<Arc<PodInfo>>,
 }
 
+/// The fields of a Node that every scheduling cycle reads on hundreds of nodes. Reading them from
+/// the object would miss the CPU's cache several times for each node.
+#[derive(Debug, Default)]
+pub(crate) struct NodeFacts {
+    pub(crate) is_cordoned: bool,
+    has_taints: bool,
+    hostname: Option<Box<str>>,
+    zone: Option<Box<str>>,
+}
+
+pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+pub(crate) const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+
+impl NodeFacts {
+    pub(super) fn of(node: &Node) -> Self {
+        let label = |key: &str| node.labels().get(key).map(|value| value.as_str().into());
+        Self {
+            is_cordoned: node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true),
+            has_taints: node.spec.as_ref().is_some_and(|spec| spec.taints.is_some()),
+            hostname: label(HOSTNAME_LABEL),
+            zone: label(ZONE_LABEL),
+        }
+    }
+}
+
 impl NodeInfo {
     pub(crate) fn label(&self, key: &str) -> Option<&str> {
-        self.object.labels().get(key).map(String::as_str)
+        match key {
+            HOSTNAME_LABEL => self.facts.hostname.as_deref(),
+            ZONE_LABEL => self.facts.zone.as_deref(),
+            _ => self.object.labels().get(key).map(String::as_str),
+        }
     }
 
     pub(crate) fn taints(&self) -> &[Taint] {
+        if !self.facts.has_taints {
+            return &[];
+        }
         self.object.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
     }
 }

@@ -19,6 +19,7 @@ const ASSUMED_REQUESTS: [(&str, i128); 2] = [("cpu", 100), ("memory", 200 << 20)
 pub(crate) struct Resources {
     cpu: i128,
     memory: i128,
+    pods: i128,
     others: BTreeMap<String, i128>,
 }
 
@@ -36,6 +37,7 @@ impl Resources {
         match name {
             "cpu" => self.cpu,
             "memory" => self.memory,
+            "pods" => self.pods,
             _ => self.others.get(name).copied().unwrap_or(0),
         }
     }
@@ -43,7 +45,9 @@ impl Resources {
     /// Iterates over the resources whose amount is not zero.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, i128)> {
         let others = self.others.iter().map(|(name, amount)| (name.as_str(), *amount));
-        let all = [("cpu", self.cpu), ("memory", self.memory)].into_iter().chain(others);
+        let all = [("cpu", self.cpu), ("memory", self.memory), ("pods", self.pods)]
+            .into_iter()
+            .chain(others);
         all.filter(|(_, amount)| *amount != 0)
     }
 
@@ -64,6 +68,7 @@ impl Resources {
         match name {
             "cpu" => &mut self.cpu,
             "memory" => &mut self.memory,
+            "pods" => &mut self.pods,
             _ => self.others.entry(name.to_owned()).or_default(),
         }
     }

@@ -10,8 +10,7 @@ use values::selector::Operator;
 
 use super::error::FieldProblem::{self, MustBe, Rule};
 use super::error::{ConfigFieldError, require, require_in_range};
-
-pub(crate) const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
+use crate::snapshot::{HOSTNAME_LABEL, ZONE_LABEL};
 
 #[derive(Debug, Default)]
 pub(crate) struct PluginArgs {
@@ -243,13 +242,11 @@ impl SpreadArgs {
     /// Returns the default topology spread constraints, for pods that specify none.
     pub(crate) fn constraints(&self) -> &[TopologySpreadConstraint] {
         static SYSTEM: LazyLock<[TopologySpreadConstraint; 2]> = LazyLock::new(|| {
-            [(HOSTNAME_LABEL, 3), ("topology.kubernetes.io/zone", 5)].map(|(key, max_skew)| {
-                TopologySpreadConstraint {
-                    topology_key: key.to_owned(),
-                    max_skew,
-                    when_unsatisfiable: "ScheduleAnyway".to_owned(),
-                    ..TopologySpreadConstraint::default()
-                }
+            [(HOSTNAME_LABEL, 3), (ZONE_LABEL, 5)].map(|(key, max_skew)| TopologySpreadConstraint {
+                topology_key: key.to_owned(),
+                max_skew,
+                when_unsatisfiable: "ScheduleAnyway".to_owned(),
+                ..TopologySpreadConstraint::default()
             })
         });
         match self.defaulting_type {

@@ -79,6 +79,11 @@ impl Default for SchedulerConfig {
 }
 
 impl SchedulerConfig {
+    /// Returns whether the scheduler sends pods to an extender.
+    pub fn has_extenders(&self) -> bool {
+        !self.extenders.is_empty()
+    }
+
     /// Parses a `KubeSchedulerConfiguration` in YAML or JSON.
     ///
     /// # Errors

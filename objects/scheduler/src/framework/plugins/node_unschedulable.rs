@@ -9,8 +9,5 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     if cycle.pod.tolerates(&Taint { key, effect: "NoSchedule".to_owned(), ..Taint::default() }) {
         return Ok(None);
     }
-    per_node(|view| {
-        let cordon = view.node.object.spec.as_ref().and_then(|spec| spec.unschedulable);
-        unsuitable_if(cordon == Some(true), RejectionReason::NodeUnschedulable)
-    })
+    per_node(|view| unsuitable_if(view.node.facts.is_cordoned, RejectionReason::NodeUnschedulable))
 }

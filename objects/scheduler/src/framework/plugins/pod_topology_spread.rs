@@ -15,8 +15,8 @@ use super::{
     Cycle, PreFilter, Rejection, RejectionReason, SCORE_MAX, node_affinity, occupied_if, per_node,
     taint_toleration,
 };
-use crate::framework::config::args::{HOSTNAME_LABEL, SpreadDefaulting};
-use crate::snapshot::{NodeInfo, PodInfo};
+use crate::framework::config::args::SpreadDefaulting;
+use crate::snapshot::{HOSTNAME_LABEL, NodeInfo, PodInfo};
 
 struct SpreadRule<'a> {
     spec: &'a TopologySpreadConstraint,
@@ -56,12 +56,15 @@ impl SpreadRule<'_> {
     /// rules in `along_with`.
     fn pods_by_domain<'c>(&self, cycle: &Cycle<'c>, along_with: &[Self]) -> HashMap<&'c str, i64> {
         let (by_slot, mut totals) = (self.pods_by_slot(cycle), HashMap::new());
-        for node in cycle.snapshot.slots() {
+        // Only a filter compares with the domains that have no such pod.
+        let needs_empty = self.spec.when_unsatisfiable == "DoNotSchedule";
+        let nodes = cycle.snapshot.slots().iter().zip(by_slot);
+        for (node, count) in nodes.filter(|(_, count)| needs_empty || *count > 0) {
             if let Some(domain) = self.domain(node)
                 && has_labels(node, along_with)
                 && self.includes(node, cycle.pod)
             {
-                *totals.entry(domain).or_default() += by_slot[node.slot];
+                *totals.entry(domain).or_default() += count;
             }
         }
         totals
