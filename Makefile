@@ -2,7 +2,7 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help run run3 build harness check test long fix fetch package profile release-check release bench sim fuzz jepsen \
+.PHONY: help run run3 build harness check test long fix fetch package profile release-check release bench scale sim fuzz jepsen \
 	conformance clean verify peers peers-kubernetes
 
 ready := build/ready.sh
@@ -64,8 +64,13 @@ release: ## record a PGO profile, build the packages with it, and test them
 	@$(MAKE) --no-print-directory release-check PART=
 
 bench: ## benchmark the optimised binary against etcd and kube-apiserver; ROW="put 64" selects rows
-	@build/fetch.sh etcd $(if $(ROW),,kubernetes)
+	@build/fetch.sh etcd clients-go $(if $(ROW),,kubernetes)
 	@ENGRAM_BUILD=release $(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
+
+scale: ## measure the optimised control plane with 5,000 nodes; WHAT=cluster|kubelets|churn, ARGS="--nodes=500"
+	@build/fetch.sh scale
+	@ENGRAM_BUILD=release $(ready) build/binary.sh
+	@. build/env.sh && "$$ENGRAM_CACHE/clients/go/scale" $(or $(WHAT),cluster) $(ARGS)
 
 sim: ## run the deterministic cluster simulation; SEED=n runs one seed
 	@$(ready) cargo xtask sim $(SEED)

@@ -170,7 +170,12 @@ get_oidc_provider() { from_npm "$cache/oidc-provider" peers/oidc-provider; }
 
 get_porcupine() { go_build "$cache/peers/bin/porcupine" peers/porcupine .; }
 
-get_clients_go() { go_build "$cache/clients/go/clientv3" clients/go .; }
+get_clients_go() {
+  go_build "$cache/clients/go/clientv3" clients/go .
+  go_build "$cache/clients/go/bench" clients/go ./bench
+}
+
+get_scale() { go_build "$cache/clients/go/scale" scale .; }
 
 # from_maven HOME FOLDER SOURCE...: compiles the sources against the jars of FOLDER/pom.xml.
 from_maven() {

@@ -259,7 +259,7 @@ pub(crate) fn jepsen(root: &Path, rest: &[String]) -> Result<bool> {
 pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
     ensure!(build_suites(root, "release")?, "the build failed");
     let program = |name| root.join("bin").join(name).display().to_string();
-    let mut arguments = vec!["bench"];
+    let mut arguments = vec!["bench", "--fail-if-behind"];
     arguments.extend(rest.iter().map(String::as_str));
     let stored = run_program(root, &program("engram-harness"), &arguments)?;
     // Arguments apply only to the store benchmark, so the Kubernetes benchmarks are skipped if any

@@ -67,6 +67,10 @@ pub(crate) struct LoadOptions {
     /// Length of each value in bytes.
     #[arg(long, global = true, default_value_t = 256)]
     pub(crate) value_bytes: usize,
+    /// Percentage of each value that is random, and therefore cannot be compressed.
+    #[arg(long, global = true, default_value_t = 50)]
+    #[arg(value_parser = clap::value_parser!(u8).range(..=100))]
+    pub(crate) random_percent: u8,
     /// Number of different keys.
     #[arg(long, global = true, default_value_t = 100_000)]
     pub(crate) keys: u64,

@@ -35,7 +35,8 @@ pub(crate) struct Worker {
     fill_batch: u64,
     keys: u64,
     key_bytes: usize,
-    value: Bytes,
+    value_bytes: usize,
+    random_bytes: usize,
     random: u64,
     next_fill: u64,
     fill_end: u64,
@@ -67,7 +68,8 @@ impl Worker {
             fill_batch: fill_batch.clamp(1, FILL_BATCH_KEYS),
             keys: load.keys,
             key_bytes: load.key_bytes,
-            value: Bytes::from(vec![b'v'; load.value_bytes]),
+            value_bytes: load.value_bytes,
+            random_bytes: load.value_bytes.saturating_mul(load.random_percent.into()) / 100,
             random: number.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15),
             next_fill: (number * share).min(load.keys),
             fill_end: ((number + 1) * share).min(load.keys),
@@ -110,7 +112,8 @@ impl Worker {
 
     async fn put(&mut self) -> Result<u64, tonic::Status> {
         let number = self.next_key_number();
-        self.client.put(self.put_request(number)).await?;
+        let request = self.put_request(number);
+        self.client.put(request).await?;
         Ok(1)
     }
 
@@ -174,8 +177,12 @@ impl Worker {
         Ok(1)
     }
 
-    fn put_request(&self, number: u64) -> PutRequest {
-        PutRequest { key: self.key(number), value: self.value.clone(), ..PutRequest::default() }
+    fn put_request(&mut self, number: u64) -> PutRequest {
+        let mut value = vec![b'v'; self.value_bytes];
+        for part in value[..self.random_bytes].chunks_mut(8) {
+            part.copy_from_slice(&self.next_random().to_le_bytes()[..part.len()]);
+        }
+        PutRequest { key: self.key(number), value: value.into(), ..PutRequest::default() }
     }
 
     /// Returns the key for a number: the prefix, then the number zero-padded to the key length.
@@ -184,13 +191,16 @@ impl Worker {
         Bytes::from(format!("{}{number:0digits$}", self.prefix))
     }
 
-    /// Returns the next pseudo-random number below `keys`. Uses xorshift64*, so that a run is
-    /// repeatable.
     fn next_key_number(&mut self) -> u64 {
+        self.next_random() % self.keys
+    }
+
+    /// Returns the next pseudo-random number. Uses xorshift64*, so that a run is repeatable.
+    fn next_random(&mut self) -> u64 {
         self.random ^= self.random >> 12;
         self.random ^= self.random << 25;
         self.random ^= self.random >> 27;
-        self.random.wrapping_mul(0x2545_F491_4F6C_DD1D) % self.keys
+        self.random.wrapping_mul(0x2545_F491_4F6C_DD1D)
     }
 }
 

@@ -46,7 +46,16 @@ pub(crate) const SUITES: &[Suite] = &[
         .sample("silent --connections 2000")
         .alone(),
     store("bench, short", 10, "bench --rounds=1 --seconds=1 --keys=100000")
+        .needs("etcd, clients-go")
         .sample("bench --row=get --rounds=1 --seconds=0.4 --keys=20000")
+        .alone(),
+    store("bench, huge store", 2, "bench --row=huge --rounds=1 --seconds=1 --keys=100000")
+        .needs("etcd, clients-go")
+        .sample("bench --row=huge --rounds=1 --seconds=0.5 --keys=8000 --rest-seconds=0")
+        .alone(),
+    script("scale", 10, "jepsen-like-tests/scale/small.sh 200")
+        .needs("scale")
+        .sample("jepsen-like-tests/scale/small.sh 5")
         .alone(),
     store("crash rounds", 10, "rounds --rounds 300")
         .sample("rounds --rounds 20")

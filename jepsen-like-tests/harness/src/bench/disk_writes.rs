@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 
 use super::Bench;
-use super::load::BenchLoad;
+use super::load::{BenchLoad, LoadClient};
 use super::pair::ClusterPair;
 use super::table::{BenchRow, Goal};
 use crate::pause;
@@ -23,6 +23,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("written"), 1).await?;
     let (programs, rest) = (bench.programs, Duration::from_secs_f64(bench.plan.rest_seconds));
     let load = BenchLoad {
+        client: LoadClient::Engram,
         workload: "put",
         clients: 64,
         connections: 8,
@@ -44,7 +45,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
 
 /// Returns the bytes that a member's process has caused to be written to disk (proc(5),
 /// `write_bytes`).
-fn written_bytes(member: &Member) -> Result<u64> {
+pub(super) fn written_bytes(member: &Member) -> Result<u64> {
     let pid = member.pid().context("the member is not running")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).context("its /proc/PID/io")?;
     let line = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
@@ -52,7 +53,7 @@ fn written_bytes(member: &Member) -> Result<u64> {
 }
 
 /// Waits until the member has written almost nothing for the duration `rest`.
-async fn wait_until_idle(member: &Member, rest: Duration) -> Result<()> {
+pub(super) async fn wait_until_idle(member: &Member, rest: Duration) -> Result<()> {
     /// The number of written bytes that still counts as idle rather than as deferred work.
     const IDLE_BYTES_MAX: u64 = 64 << 10;
     let (mut before, mut since) = (written_bytes(member)?, Instant::now());

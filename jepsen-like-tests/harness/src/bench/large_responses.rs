@@ -4,7 +4,7 @@
 
 use anyhow::Result;
 
-use super::load::BenchLoad;
+use super::load::{BenchLoad, LoadClient};
 use super::pair::{ClusterPair, PerServer};
 use super::table::{BenchRow, Goal};
 use super::{Bench, floor};
@@ -14,6 +14,7 @@ const GET: BenchRow =
     BenchRow { name: "get p99 beside large answers", unit: "ms", goal: Goal::AtMost(0.2) };
 
 const LARGE: BenchLoad = BenchLoad {
+    client: LoadClient::Engram,
     workload: "fill",
     clients: 4,
     connections: 4,
@@ -34,6 +35,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     pair.load(1, LARGE).await?;
     let large = BenchLoad { workload: "list", seconds: 3600.0, ..LARGE };
     let small = BenchLoad {
+        client: LoadClient::Engram,
         workload: "get",
         clients: 8,
         connections: 8,

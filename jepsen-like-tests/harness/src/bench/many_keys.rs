@@ -10,7 +10,7 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 
 use super::Bench;
-use super::load::BenchLoad;
+use super::load::{BenchLoad, LoadClient};
 use super::pair::ClusterPair;
 use super::table::{BenchRow, Goal};
 use crate::process::{Member, Programs};
@@ -89,11 +89,10 @@ pub(super) async fn measure_large_store(bench: &mut Bench<'_>) -> Result<()> {
 }
 
 fn one_client(workload: &'static str, seconds: f64, keys: u64) -> BenchLoad {
-    let warms_up = false;
-    BenchLoad { workload, clients: 1, connections: 1, seconds, warms_up, keys, extra_args: &[] }
+    BenchLoad { client: LoadClient::Engram, ..BenchLoad::clientv3(workload, 1, seconds, keys) }
 }
 
-fn mebibytes(bytes: u64) -> f64 {
+pub(super) fn mebibytes(bytes: u64) -> f64 {
     bytes as f64 / f64::from(1 << 20)
 }
 
@@ -104,7 +103,7 @@ fn reset_peak_memory(member: &Member) -> Result<()> {
 }
 
 /// Returns the member's peak resident memory in MiB.
-fn peak_memory(member: &Member) -> Result<f64> {
+pub(super) fn peak_memory(member: &Member) -> Result<f64> {
     let pid = member.pid().context("the member is not running")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = text.lines().find_map(|line| line.strip_prefix("VmHWM:"));
@@ -112,10 +111,10 @@ fn peak_memory(member: &Member) -> Result<f64> {
     Ok(kilobytes.parse::<f64>()? / 1024.0)
 }
 
-fn save_snapshot(programs: &Programs, member: &Member, file: &Path) -> Result<f64> {
+pub(super) fn save_snapshot(programs: &Programs, member: &Member, file: &Path) -> Result<f64> {
     let started = Instant::now();
-    let output = Command::new(&programs.engram)
-        .args(["ctl", "snapshot", "save"])
+    let output = Command::new(programs.peer("etcdctl"))
+        .args(["snapshot", "save"])
         .arg(file)
         .arg(format!("--endpoints={}", member.client_url()))
         .output()?;
@@ -128,7 +127,7 @@ fn save_snapshot(programs: &Programs, member: &Member, file: &Path) -> Result<f6
 
 /// Kills and restarts the member. Returns the seconds from the start to the first linearizable
 /// response.
-async fn restart(member: &mut Member) -> Result<f64> {
+pub(super) async fn restart(member: &mut Member) -> Result<f64> {
     member.kill()?;
     let started = Instant::now();
     member.start()?;

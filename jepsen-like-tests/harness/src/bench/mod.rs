@@ -12,10 +12,14 @@
 mod calls;
 mod disk_writes;
 pub mod floor;
+mod huge_store;
 mod large_responses;
+mod leader;
 mod load;
 mod many_keys;
+mod objects;
 mod pair;
+mod security;
 mod table;
 mod watchers;
 
@@ -74,6 +78,11 @@ impl Bench<'_> {
         self.add_with_floor(row, figures, Vec::new());
     }
 
+    /// Records a result row that has no counterpart in etcd.
+    fn add_alone(&mut self, row: &'static BenchRow, engram: Vec<f64>) {
+        self.add(row, PerServer { etcd: Vec::new(), engram });
+    }
+
     /// Records a result row like [`Bench::add`], together with the results of the no-op baseline
     /// server.
     fn add_with_floor(
@@ -96,19 +105,21 @@ impl Bench<'_> {
 pub async fn run(programs: &Programs, folder: &Path, plan: &BenchPlan) -> Result<Vec<MeasuredRow>> {
     let cores = std::thread::available_parallelism()?;
     println!(
-        "etcd and engram on {cores} cores with their clients; 48-byte keys, 256-byte values, \
+        "etcd and engram on {cores} cores with their clients; 48-byte keys, half-random values, \
          {} windows of {} s each, {} keys in a large store",
         plan.rounds, plan.seconds, plan.keys
     );
     println!("{}", table::head());
     let mut bench = Bench { programs, folder, plan, table: Vec::new() };
-    calls::single_member(&mut bench).await?;
-    calls::three_members(&mut bench).await?;
+    calls::measure(&mut bench).await?;
+    leader::measure(&mut bench).await?;
+    objects::measure(&mut bench).await?;
     disk_writes::measure(&mut bench).await?;
     many_keys::measure_overwrites(&mut bench).await?;
     many_keys::measure_large_store(&mut bench).await?;
     watchers::measure(&mut bench).await?;
     large_responses::measure(&mut bench).await?;
+    huge_store::measure(&mut bench).await?;
     ensure!(!bench.table.is_empty(), "no row has {:?} in its name", plan.rows.as_deref());
     Ok(bench.table)
 }

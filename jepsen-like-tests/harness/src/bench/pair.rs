@@ -2,15 +2,16 @@
 //!
 //! Must not know: what is measured.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 
 use super::load::{BenchLoad, LoadReport};
+use super::security;
 use crate::process::{self, Member, Programs, ServerKind};
 
 /// The flag that raises the storage quota, because etcd's default is too small for a million keys.
-const QUOTA: &str = "--quota-backend-bytes=8589934592";
+const QUOTA: &str = "--quota-backend-bytes=68719476736";
 
 /// A pair of values, one for etcd and one for Engram.
 #[derive(Debug, Clone, Default)]
@@ -37,15 +38,45 @@ impl<T> PerServer<Vec<T>> {
 pub(super) struct ClusterPair<'a> {
     pub(super) programs: &'a Programs,
     clusters: PerServer<Vec<Member>>,
+    folder: PathBuf,
+}
+
+impl Drop for ClusterPair<'_> {
+    fn drop(&mut self) {
+        self.clusters = PerServer::default();
+        drop(std::fs::remove_dir_all(&self.folder));
+    }
+}
+
+/// Describes a cluster with its files in `folder`, without starting it.
+pub(super) fn describe(
+    programs: &Programs,
+    kind: ServerKind,
+    folder: &Path,
+    size: usize,
+) -> Result<Vec<Member>> {
+    std::fs::create_dir_all(folder)?;
+    process::cluster(programs, kind, folder, size, &[QUOTA])
 }
 
 impl<'a> ClusterPair<'a> {
     /// Starts both clusters with `size` members each, and with their files below `folder`.
     pub(super) async fn start(programs: &'a Programs, folder: &Path, size: usize) -> Result<Self> {
+        Self::start_with_tls(programs, folder, size, false).await
+    }
+
+    /// Starts both clusters like [`ClusterPair::start`], with mutual TLS if `has_tls` is set.
+    pub(super) async fn start_with_tls(
+        programs: &'a Programs,
+        folder: &Path,
+        size: usize,
+        has_tls: bool,
+    ) -> Result<Self> {
         let start = async |kind, name| {
-            let folder = folder.join(name);
-            std::fs::create_dir_all(&folder)?;
-            let mut members = process::cluster(programs, kind, &folder, size, &[QUOTA])?;
+            let mut members = describe(programs, kind, &folder.join(name), size)?;
+            if has_tls {
+                security::require_certificates(&mut members, &folder.join(name))?;
+            }
             for member in &mut members {
                 member.start()?;
             }
@@ -56,7 +87,7 @@ impl<'a> ClusterPair<'a> {
         };
         let etcd = start(ServerKind::Etcd, "etcd").await?;
         let engram = start(ServerKind::Engram, "engram").await?;
-        Ok(Self { programs, clusters: PerServer { etcd, engram } })
+        Ok(Self { programs, clusters: PerServer { etcd, engram }, folder: folder.to_owned() })
     }
 
     /// Returns the members of the Engram cluster.
@@ -90,15 +121,6 @@ impl<'a> ClusterPair<'a> {
 
     /// Writes this many keys to both clusters.
     pub(super) async fn fill(&mut self, keys: u64) -> Result<()> {
-        let load = BenchLoad {
-            workload: "fill",
-            clients: 32,
-            connections: 4,
-            seconds: 0.0,
-            warms_up: false,
-            keys,
-            extra_args: &[],
-        };
-        self.load(1, load).await.map(drop)
+        self.load(1, BenchLoad::fill(keys)).await.map(drop)
     }
 }

@@ -1,14 +1,11 @@
 //! The benchmark result table: one row for each measurement, which compares Engram with etcd.
 //!
-//! Invariants: a ratio compares the medians of the same run. The spread of etcd's results is shown,
-//! so that a noisy machine is noticed.
+//! Invariants: a ratio compares the medians of the same run. Each median is shown with its spread,
+//! so that a noisy machine is noticed. Only the goal decides whether a row is reached.
 //!
 //! Must not know: how a value is measured.
 
 use super::pair::PerServer;
-
-/// The fraction of the no-op baseline server's performance at which a row's goal counts as reached.
-const FLOOR_FRACTION: f64 = 0.8;
 
 /// The target for Engram's result in a benchmark.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -30,6 +27,12 @@ pub struct BenchRow {
     pub unit: &'static str,
     /// The target that Engram has to reach.
     pub goal: Goal,
+}
+
+impl BenchRow {
+    pub(super) const fn new(name: &'static str, unit: &'static str, goal: Goal) -> Self {
+        Self { name, unit, goal }
+    }
 }
 
 /// A result row with its measurements.
@@ -85,13 +88,15 @@ impl MeasuredRow {
         }
     }
 
-    /// Returns whether Engram reaches the row's goal, or comes close enough to the no-op baseline
-    /// server.
+    /// Returns whether Engram is worse than etcd by more than the spread of both.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.times_better() < 1.0 - spread(&self.etcd) - spread(&self.engram)
+    }
+
+    /// Returns whether Engram reaches the row's goal.
     #[must_use]
     pub fn reached(&self) -> bool {
-        if self.fraction_of_floor().is_some_and(|part| part >= FLOOR_FRACTION) {
-            return true;
-        }
         match self.row.goal {
             Goal::AtLeast(least) => self.ratio() >= least,
             Goal::AtMost(most) => self.ratio() <= most,
@@ -106,36 +111,42 @@ impl MeasuredRow {
             Goal::AtMost(most) => format!("≤ {most} ×"),
             Goal::Below(most) => format!("≤ {most} {}", self.row.unit),
         };
-        format!(
-            "| {:<36} | {:<4} | {:>8} | {:>8} | {:>6.2} | {goal:<8} | {:<7} | {:>7} | {:>4.0} % |",
+        let verdict = if self.reached() { "reached" } else { "missed" };
+        let floor = self.fraction_of_floor().map(|part| format!("{:.0} %", part * 100.0));
+        let ratio = (!self.etcd.is_empty()).then(|| format!("{:.2}", self.ratio()));
+        format_cells([
             self.row.name,
             self.row.unit,
-            format_value(median(&self.etcd)),
-            format_value(median(&self.engram)),
-            self.ratio(),
-            if self.reached() { "reached" } else { "" },
-            self.fraction_of_floor()
-                .map_or_else(String::new, |part| format!("{:.0} %", part * 100.0)),
-            spread(&self.etcd) * 100.0,
-        )
+            &format_figures(&self.etcd),
+            &format_figures(&self.engram),
+            &ratio.unwrap_or_default(),
+            &goal,
+            if self.is_behind() { "BEHIND" } else { verdict },
+            &floor.unwrap_or_default(),
+        ])
     }
 }
 
+const WIDTHS: [usize; 8] = [45, 4, 14, 14, 5, 10, 7, 15];
+
 /// Returns the header of the table.
 pub(super) fn head() -> String {
-    format!(
-        "| {:<36} | {:<4} | {:>8} | {:>8} | {:>6} | {:<8} | {:<7} | {:>7} | {:>6} |\n|{}|",
-        "",
-        "",
-        "etcd",
-        "engram",
-        "ratio",
-        "goal",
-        "",
-        "floor",
-        "spread",
-        [38, 6, 10, 10, 8, 10, 9, 9, 8].map(|width| "-".repeat(width)).join("|")
-    )
+    let names = format_cells(["", "", "etcd", "engram", "ratio", "goal", "", "of empty server"]);
+    format!("{names}\n|{}|", WIDTHS.map(|width| "-".repeat(width + 2)).join("|"))
+}
+
+fn format_cells(cells: [&str; WIDTHS.len()]) -> String {
+    let cells = cells.iter().zip(WIDTHS).map(|(cell, width)| format!("{cell:<width$}"));
+    format!("| {} |", Vec::from_iter(cells).join(" | "))
+}
+
+/// Formats the median, and the spread if there are several figures.
+fn format_figures(figures: &[f64]) -> String {
+    match figures {
+        [] => String::new(),
+        [only] => format_value(*only),
+        _ => format!("{} ± {:.0} %", format_value(median(figures)), spread(figures) * 100.0),
+    }
 }
 
 fn median(figures: &[f64]) -> f64 {
@@ -147,10 +158,11 @@ fn median(figures: &[f64]) -> f64 {
     }
 }
 
+/// Returns half the distance between the extremes, as a fraction of the median.
 fn spread(figures: &[f64]) -> f64 {
     let largest = figures.iter().copied().fold(f64::MIN, f64::max);
     let smallest = figures.iter().copied().fold(f64::MAX, f64::min);
-    largest / smallest - 1.0
+    (largest - smallest) / 2.0 / median(figures)
 }
 
 /// Formats a value with at least three digits, and with no more decimals than that requires.
@@ -187,12 +199,18 @@ mod tests {
     }
 
     #[test]
-    fn result_near_the_no_op_baseline_counts_as_reaching_the_goal() {
+    fn result_near_the_empty_server_does_not_count_as_reaching_the_goal() {
         let figures = PerServer { etcd: vec![30.0], engram: vec![40.0] };
-        assert!(MeasuredRow::new(&RATE, figures.clone(), vec![50.0]).reached());
-        assert!(!MeasuredRow::new(&RATE, figures.clone(), vec![51.0]).reached());
-        assert!(MeasuredRow::new(&MEMORY, figures.clone(), vec![32.0]).reached());
-        assert!(!MeasuredRow::new(&MEMORY, figures, vec![31.0]).reached());
+        let line = MeasuredRow::new(&RATE, figures, vec![40.0]).line();
+        assert!(line.contains("missed") && line.contains("100 %"), "{line}");
+    }
+
+    #[test]
+    fn row_is_behind_only_if_the_difference_exceeds_the_spread() {
+        assert!(!measured(&RATE, &[90.0, 110.0], &[91.0]).is_behind());
+        assert!(measured(&RATE, &[90.0, 110.0], &[89.0]).is_behind());
+        assert!(measured(&MEMORY, &[100.0], &[101.0]).is_behind());
+        assert!(!measured(&MEMORY, &[], &[101.0]).is_behind());
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use anyhow::Result;
 
 use super::Bench;
-use super::load::BenchLoad;
+use super::load::{BenchLoad, LoadClient};
 use super::pair::ClusterPair;
 use super::table::{BenchRow, Goal};
 
@@ -20,6 +20,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     }
     let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("watchers"), 1).await?;
     let load = BenchLoad {
+        client: LoadClient::Engram,
         workload: "put",
         clients: 8,
         connections: 4,

@@ -157,9 +157,9 @@ pub(crate) enum Suite {
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,
         /// The number of measurement windows per server.
-        #[arg(long, default_value_t = 2)]
+        #[arg(long, default_value_t = 3)]
         rounds: usize,
-        /// The number of keys in a large store. The other stores have a tenth as many.
+        /// The number of keys in a large store. The sizes of the other stores follow from it.
         #[arg(long, default_value_t = 1_000_000)]
         keys: u64,
         /// How long a server must have written nothing to count as idle, in seconds.
@@ -171,6 +171,9 @@ pub(crate) enum Suite {
         /// Fail unless paginated reads are at least this many times as fast as etcd's.
         #[arg(long)]
         page_ratio_min: Option<f64>,
+        /// Fail if a row is worse than etcd's by more than its spread.
+        #[arg(long)]
+        fail_if_behind: bool,
     },
 }
 

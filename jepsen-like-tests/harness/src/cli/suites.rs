@@ -77,26 +77,29 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
             rest_seconds,
             put_ratio_min,
             page_ratio_min,
+            fail_if_behind,
         } => {
             let plan = bench::BenchPlan { seconds, rounds, keys, rest_seconds, rows: row };
-            let wanted = [("put, 64 clients", put_ratio_min), ("page of 500", page_ratio_min)];
-            run_bench(&programs, &plan, &wanted).await
+            let wanted =
+                [("put, 64 clients", put_ratio_min), ("page of 500, large store", page_ratio_min)];
+            run_bench(&programs, &plan, &wanted, fail_if_behind).await
         }
     }
 }
 
-/// Runs the benchmarks. `wanted` maps a benchmark's name prefix to the minimum speedup over etcd
+/// Runs the benchmarks. `wanted` maps a benchmark's name to the minimum speedup over etcd
 /// that it must reach.
 async fn run_bench(
     programs: &Programs,
     plan: &bench::BenchPlan,
     wanted: &[(&str, Option<f64>)],
+    fail_if_behind: bool,
 ) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let table = bench::run(programs, folder.path(), plan).await?;
-    let missed = wanted.iter().filter(|(name, least)| {
-        let row = table.iter().find(|row| row.name().starts_with(name));
-        least.zip(row).is_some_and(|(least, row)| row.times_better() < least)
+    let missed = table.iter().filter(|row| {
+        let least = wanted.iter().find(|(name, _)| row.name() == *name).and_then(|it| it.1);
+        least.is_some_and(|least| row.times_better() < least) || fail_if_behind && row.is_behind()
     });
     let failed = missed.count();
     finish("bench", (table.len() - failed) as u64, failed as u64, "engram-harness bench")
