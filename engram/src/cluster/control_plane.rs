@@ -59,11 +59,12 @@ pub(crate) async fn run(
     let Some(server) = context.shutdown.run_until_cancelled(starting).await.transpose()? else {
         return Ok(());
     };
-    let (client, anonymous, _) = manager.connection.connect_directly().await?;
+    let (client, ..) = manager.connection.connect_directly().await?;
+    let (own_client, anonymous, _) = manager.connection.connect_directly().await?;
     manager.options.accounts_by = Some(anonymous);
     let stop = CancellationToken::new();
-    let campaign = super::campaign::run(client.clone(), manager.options, stop.clone());
-    let campaign = tokio::spawn(campaign);
+    let campaign = super::campaign::run(own_client, manager.options, stop.clone());
+    let campaign = crate::controllers::threads::spawn(campaign)?;
     start_admitting_nodes(&context, node.as_ref().and_then(HostFlags::own_node));
     let routing = node.is_none().then(|| start_routing(&context, &client)).flatten();
     let mut node_task = None;

@@ -11,6 +11,7 @@ mod ignored_flags;
 mod node_flags;
 mod scheduler_flags;
 mod signing_flags;
+pub(crate) mod threads;
 mod worker_flags;
 
 use std::ffi::OsString;

@@ -24,6 +24,7 @@ use super::containers::create_storage_class;
 use super::options::Options;
 use super::signing;
 use crate::controllers::health::ControllersCheck;
+use crate::controllers::threads::{self, NestedRuntime};
 use crate::help;
 use crate::node::{Enrolment, NodeHost, NodeTask};
 
@@ -42,19 +43,7 @@ pub(crate) struct Kubernetes {
     shutdown: CancellationToken,
     controllers: JoinHandle<()>,
     node: Option<NodeTask>,
-    threads: KubernetesThreads,
-}
-
-/// A runtime that can safely be dropped inside an async task, which happens when Ctrl-C interrupts
-/// the startup or the shutdown.
-struct KubernetesThreads(Option<Runtime>);
-
-impl Drop for KubernetesThreads {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
+    threads: NestedRuntime,
 }
 
 /// The details about Kubernetes that the startup banner shows.
@@ -82,7 +71,7 @@ impl Kubernetes {
             .context("cannot start the threads of Kubernetes")?;
         let options = options.clone();
         let starting = runtime.spawn(async move { start(&options, storage).await });
-        let threads = KubernetesThreads(Some(runtime));
+        let threads = NestedRuntime(Some(runtime));
         let (server, shutdown, controllers) =
             starting.await.context("Kubernetes panicked during startup")??;
         Ok(Kubernetes { server, shutdown, controllers, node: None, threads })
@@ -157,8 +146,9 @@ async fn start(
     let deadline = tokio::time::Instant::now() + STARTUP_TIMEOUT;
     let ready = tokio::time::timeout_at(deadline, server.ready()).await.is_ok();
     let shutdown = CancellationToken::new();
+    let own_client = connect::connect(&kubeconfig, None).await?;
     let running =
-        tokio::spawn(controllers::run_campaigning(client.clone(), controllers, shutdown.clone()));
+        threads::spawn(controllers::run_campaigning(own_client, controllers, shutdown.clone()))?;
     let first_pod = tokio::time::timeout_at(deadline, wait_for_default_account(&client)).await;
     let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     if ready && matches!(first_pod, Ok(Ok(()))) {

@@ -10,7 +10,8 @@ const FULL_SIZE_FROM_BYTES: u64 = 2 << 30;
 const WATCH_BUFFER_BYTES_DEFAULT: usize = 512 << 20;
 /// The largest factor by which they shrink.
 const DIVISOR_MAX: u64 = 8;
-/// The factor by which the caches shrink beside an API server, which has its own copy of all objects.
+/// The factor by which the caches shrink beside an API server, which has its own copy of all
+/// objects.
 const DIVISOR_BESIDE_API_SERVER: usize = 8;
 
 /// The factors by which a member's memory is smaller than the default.
@@ -70,7 +71,8 @@ fn find_limit(mount: &Path, cgroups: &str) -> Option<u64> {
     let limits = cgroups.lines().filter_map(|line| {
         let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
         let file = if controllers.is_empty() { "memory.max" } else { "memory.limit_in_bytes" };
-        // A container may see its own cgroup at the mount point, and the rest of the path not at all.
+        // A container may see its own cgroup at the mount point, and the rest of the path not at
+        // all.
         let cgroups = Path::new(path.trim_start_matches('/')).ancestors();
         let files = cgroups.map(|cgroup| mount.join(controllers).join(cgroup).join(file));
         files.filter_map(|file| std::fs::read_to_string(file).ok()?.trim().parse().ok()).min()

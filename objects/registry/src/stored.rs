@@ -145,8 +145,9 @@ impl BuiltInReader {
         fields.into_iter().map(|(name, text)| (Cow::Borrowed(name), text)).collect()
     }
 
-    /// Returns the stored bytes as they are, if decoding and defaults do not change them. This holds
-    /// for almost every object that this release has written, and takes half the time to find out.
+    /// Returns the stored bytes as they are, if decoding and defaults do not change them. This
+    /// holds for almost every object that this release has written, and takes half the time to find
+    /// out.
     fn read_unchanged(&self, stored: &[u8]) -> Option<ReadObject> {
         let rest = without_field_owners(stored)?;
         let (mut value, None) = self.decode(&rest).ok()? else { return None };
@@ -164,8 +165,8 @@ impl BuiltInReader {
     }
 }
 
-/// Returns an object's JSON with an empty `fieldsV1` in each entry of `managedFields`. No schema and
-/// no default applies to these sets, and they have most of an object's nested maps.
+/// Returns an object's JSON with an empty `fieldsV1` in each entry of `managedFields`. No schema
+/// and no default applies to these sets, and they have most of an object's nested maps.
 fn without_field_owners(stored: &[u8]) -> Option<Vec<u8>> {
     const MEMBER: &str = r#","fieldsV1":"#;
     let entries = find_member(stored, &["metadata", "managedFields"])?;

@@ -1,15 +1,16 @@
-//! The JSON of a cached object. It is compressed if it has the size of a pod or a node, because such
-//! objects fill the cache of a large cluster and shrink to a third.
+//! The JSON of a cached object. It is compressed if it has the size of a pod or a node, because
+//! such objects fill the cache of a large cluster and shrink to a third.
 
 use std::ops::Range;
 
 use bytes::{BufMut as _, BytesMut};
 
-/// The lengths at which a body is compressed. Smaller bodies gain little, and larger ones are few and
-/// often hold data that is compressed already.
+/// The lengths at which a body is compressed. Smaller bodies gain little, and larger ones are few
+/// and often hold data that is compressed already.
 const COMPRESSED_BYTES: Range<usize> = 3 << 10..64 << 10;
 
-/// The JSON that follows `"kind":…,"apiVersion":…,`, which is all other fields and the closing brace.
+/// The JSON that follows `"kind":…,"apiVersion":…,`, which is all other fields and the closing
+/// brace.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ObjectBody {
     /// The JSON, or an LZ4 block with the JSON if this is shorter than `length`.

@@ -1,4 +1,5 @@
-//! A chunk of a snapshot: some adjacent objects, with an index of the fields that clients select by.
+//! A chunk of a snapshot: some adjacent objects, with an index of the fields that clients select
+//! by.
 //!
 //! Invariant: the index describes the chunk's current objects, because every change discards it.
 

@@ -34,7 +34,6 @@ impl Cache {
             if let Ok(mut watcher) = self.watch(query.clone()).await {
                 let mut initial = Some(Vec::new());
                 while let Some(event) = watcher.next().await {
-                    tokio::task::coop::consume_budget().await;
                     match (event, &mut initial) {
                         (WatchEvent::Added(object), Some(initial)) => {
                             initial.push(Arc::clone(object.object()));

@@ -30,6 +30,9 @@ use super::websocket;
 
 /// The size in bytes at which a batch of events is sent.
 const BATCH_BYTES: usize = 64 * 1024;
+/// The number of full batches that a watch may send in one turn. Hundreds of writers can run
+/// between two turns, so a watch with one batch per turn would fall behind until it is closed.
+const FULL_BATCHES_PER_TURN: usize = 64;
 const DEADLINE: &str = "context deadline exceeded";
 
 /// Handles a watch request and returns the streaming response.
@@ -59,6 +62,7 @@ pub(crate) async fn handle(
         watcher,
         writer: EventWriter::new(request, form)?,
         is_done: false,
+        full_batches: 0,
         exit: state.draining.register_watch(),
         _counted: state.metrics.track_watch(),
     };
@@ -75,6 +79,8 @@ struct WatchLines {
     watcher: Watcher,
     writer: EventWriter,
     is_done: bool,
+    /// The number of batches in a row that were full.
+    full_batches: usize,
     exit: WatchExit,
     _counted: GaugeGuard,
 }
@@ -83,6 +89,7 @@ impl WatchLines {
     fn stream(self) -> impl futures::Stream<Item = Bytes> + Send {
         stream::unfold(self, |mut lines| async move {
             let batch = lines.batch().await?;
+            lines.full_batches = if batch.len() < BATCH_BYTES { 0 } else { lines.full_batches + 1 };
             Some((batch, lines))
         })
     }
@@ -102,7 +109,9 @@ impl WatchLines {
     /// Waits for the next event, and batches it with the further events that are ready.
     async fn batch(&mut self) -> Option<Bytes> {
         let first = self.next_line().await?;
-        self.state.watch_turns.wait().await;
+        if self.full_batches.is_multiple_of(FULL_BATCHES_PER_TURN) {
+            self.state.watch_turns.wait().await;
+        }
         let mut second = match self.watcher.next().now_or_never() {
             Some(Some(event)) if !self.is_done => Some(event),
             Some(None) => {

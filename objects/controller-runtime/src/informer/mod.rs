@@ -259,7 +259,8 @@ impl Informers {
         Self { client, shutdown, tasks, health, keeps_details: false, caches: Arc::default() }
     }
 
-    /// Makes the informers that start from now on cache whole pods, as scheduler extenders get them.
+    /// Makes the informers that start from now on cache whole pods, as scheduler extenders get
+    /// them.
     pub fn keep_details(&mut self) {
         self.keeps_details = true;
     }

@@ -1,6 +1,7 @@
 //! Drops the parts of a pod that only a kubelet reads. They take half of a parsed pod's memory.
 //!
-//! Invariant: every reference to a Secret is kept, because a token that a pod uses is not cleaned up.
+//! Invariant: every reference to a Secret is kept, because a token that a pod uses is not cleaned
+//! up.
 
 use k8s_openapi::api::core::v1::{Container, EnvVar, Pod, Volume};
 
