@@ -1,8 +1,8 @@
 //! The physical compaction: drops superseded changes from the key index, and then removes their
 //! rows.
 //!
-//! Order: rows are removed in the order of their revisions. Each flush then has deletions for only a
-//! few of the engine's files, and a crash leaves each key with the newest part of its history.
+//! Order: rows are removed in the order of their revisions. Each flush then has deletions for only
+//! a few of the engine's files, and a crash leaves each key with the newest part of its history.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

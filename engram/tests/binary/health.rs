@@ -95,6 +95,32 @@ async fn member_with_a_damaged_table_file_is_unready_and_advises_replacement() {
 }
 
 #[tokio::test]
+async fn large_store_starts_without_reading_values_and_finds_damage_in_the_background() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (folder, data_dir) = (folder.path(), folder.path().join("data"));
+    let mut member = start(folder, "").await;
+    for number in 0..700 {
+        put_random(&member, format!("key{number}")).await;
+    }
+    let mut maintenance = MaintenanceClient::new(member.channel().await);
+    maintenance.defragment(pb::DefragmentRequest {}).await.expect("all is in tables");
+    member.kill().await;
+    // Some of the files may be obsolete.
+    for file in std::fs::read_dir(data_dir.join("member/state/1")).expect("the state").flatten() {
+        let is_table = file.path().extension().is_some_and(|extension| extension == "sst");
+        if is_table && file.metadata().expect("a file").len() > 5_000_000 {
+            let table = std::fs::File::options().write(true).open(file.path()).expect("open");
+            table.write_all_at(b"damaged by the disk", 4_500_000).expect("written");
+        }
+    }
+
+    let member = start(folder, "").await;
+    logged(folder, &["cannot read the stored values", ".sst"]).await;
+    logged(folder, &["replace this member"]).await;
+    assert!(get(&member, "/health", "*/*").await.contains("STORAGE ERROR"));
+}
+
+#[tokio::test]
 async fn compacted_revisions_do_not_count_towards_the_quota() {
     let folder = tempfile::tempdir().expect("a folder");
     let member = start(folder.path(), "--quota-backend-bytes 1000000").await;

@@ -17,10 +17,11 @@ pub(crate) async fn run(core: Arc<Core>) {
     let is_verified = core.reader.sizes().total_bytes < VERIFIED_STATE_BYTES;
     let mut next = (!is_verified).then(Vec::new);
     loop {
+        let pause = if next.is_some() { BETWEEN_PARTS } else { BETWEEN_PASSES };
         tokio::select! {
             biased;
             () = core.stopped() => return,
-            () = tokio::time::sleep(if next.is_some() { BETWEEN_PARTS } else { BETWEEN_PASSES }) => {}
+            () = tokio::time::sleep(pause) => {}
         }
         let (reader, from) = (core.reader.clone(), next.unwrap_or_default());
         let verified = core.blocking.run(move || reader.verify_part(&from, PART_BYTES));

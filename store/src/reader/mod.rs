@@ -263,8 +263,8 @@ impl Reader {
         export::with_export(&self.published, read)
     }
 
-    /// Reads about `bytes_max` of the history, so that the engine verifies its checksums. Returns the
-    /// `from` of the next part, or `None` at the end. The first `from` is empty.
+    /// Reads about `bytes_max` of the history, so that the engine verifies its checksums. Returns
+    /// the `from` of the next part, or `None` at the end. The first `from` is empty.
     ///
     /// *Errors*: storage errors. Damage is recorded as for any other read.
     pub fn verify_part(

@@ -9,6 +9,7 @@ import (
 	"flag"
 	"log"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
@@ -63,6 +64,8 @@ func main() {
 		log.Fatal("usage: bench put|cas|get|replace|churn --endpoints=URL [FLAGS]")
 	}
 	check(flag.CommandLine.Parse(os.Args[2:]))
+	// With its tiny heap, this program would collect garbage far more often than a real client does.
+	debug.SetGCPercent(1000)
 	urls := strings.Split(*endpoints, ",")
 	var pool []*clientv3.Client
 	for number := range *connections {

@@ -43,9 +43,21 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the bytes that a member's process has caused to be written to disk (proc(5),
-/// `write_bytes`).
+/// Returns the bytes that were written to the block device of a member's data.
+///
+/// Without a block device, it returns `write_bytes` of proc(5). That counts whole folios of the
+/// page cache, and can overstate the small writes of etcd several times.
 pub(super) fn written_bytes(member: &Member) -> Result<u64> {
+    let device = rustix::fs::stat(member.flag("--data-dir")?)?.st_dev;
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    if let Ok(stat) = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")) {
+        let sectors = stat.split_whitespace().nth(6).context("no written sectors")?;
+        return Ok(sectors.parse::<u64>()? * 512);
+    }
+    dirtied_bytes(member)
+}
+
+fn dirtied_bytes(member: &Member) -> Result<u64> {
     let pid = member.pid().context("the member is not running")?;
     let text = std::fs::read_to_string(format!("/proc/{pid}/io")).context("its /proc/PID/io")?;
     let line = text.lines().find_map(|line| line.strip_prefix("write_bytes: "));
@@ -56,10 +68,10 @@ pub(super) fn written_bytes(member: &Member) -> Result<u64> {
 pub(super) async fn wait_until_idle(member: &Member, rest: Duration) -> Result<()> {
     /// The number of written bytes that still counts as idle rather than as deferred work.
     const IDLE_BYTES_MAX: u64 = 64 << 10;
-    let (mut before, mut since) = (written_bytes(member)?, Instant::now());
+    let (mut before, mut since) = (dirtied_bytes(member)?, Instant::now());
     while since.elapsed() < rest {
         pause::pause(Duration::from_millis(200)).await;
-        let written = written_bytes(member)?;
+        let written = dirtied_bytes(member)?;
         if written > before + IDLE_BYTES_MAX {
             (before, since) = (written, Instant::now());
         }

@@ -1,5 +1,5 @@
-//! Benchmarks Engram alone on a store that is larger than etcd supports: by default, 20 GB of values
-//! of 8 kB, half of them history. A new member joins a store of a quarter of that size.
+//! Benchmarks Engram alone on a store that is larger than etcd supports: by default, 20 GB of
+//! values of 8 kB, half of them history. A new member joins a store of a quarter of that size.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -56,7 +56,8 @@ pub(super) struct LoadReport {
 }
 
 impl BenchLoad {
-    /// Returns a load of clientv3 without a warm-up, on connections that three members share evenly.
+    /// Returns a load of clientv3 without a warm-up, on connections that three members share
+    /// evenly.
     pub(super) fn clientv3(
         workload: &'static str,
         clients: usize,

@@ -10,8 +10,8 @@ use crate::process::{Member, Programs, free_ports};
 /// The client argument for a user who may use only the benchmark's keys.
 pub(super) const AS_USER: &[&str] = &["--user=bench:secret"];
 
-/// Makes the peers use mutual TLS, and advertises a client URL with mutual TLS. The plain client URL
-/// stays open for the harness.
+/// Makes the peers use mutual TLS, and advertises a client URL with mutual TLS. The plain client
+/// URL stays open for the harness.
 pub(super) fn require_certificates(members: &mut [Member], folder: &Path) -> Result<()> {
     let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
     let (key, certificate) = (folder.join("pair.pem"), folder.join("certificate.pem"));
