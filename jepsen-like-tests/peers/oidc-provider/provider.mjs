@@ -15,9 +15,12 @@ const issuer = `https://127.0.0.1:${port}`;
 const redirect_uri = `${issuer}/callback`;
 const clients = ["kubernetes", "other"];
 
+// Node 20 deadlocks if it collects garbage while `export` converts a generated key, so the generator converts it.
+const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048, privateKeyEncoding: { format: "jwk" } });
+
 const provider = new Provider(issuer, {
   clients: clients.map((client_id) => ({ client_id, redirect_uris: [redirect_uri], token_endpoint_auth_method: "none" })),
-  jwks: { keys: [generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey.export({ format: "jwk" })] },
+  jwks: { keys: [privateKey] },
   claims: { email: ["email", "email_verified"], groups: ["groups"] },
   // Kubernetes reads the claims from the ID token, and never calls the UserInfo endpoint.
   conformIdTokenClaims: false,
