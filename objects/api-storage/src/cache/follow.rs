@@ -6,10 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
+
 use super::{Cache, Object, WatchEvent, WatchQuery};
 
 /// The delay before a follower reopens a watch that has ended.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The number of objects from which a follower may take long to read them all.
+const MANY_OBJECTS: usize = 1000;
 
 /// An update for code that follows a cache.
 #[derive(Debug)]
@@ -39,7 +44,7 @@ impl Cache {
                             initial.push(Arc::clone(object.object()));
                         }
                         (WatchEvent::Bookmark { initial_events_end: true, .. }, initial) => {
-                            on_event(FollowEvent::All(initial.take().unwrap_or_default()));
+                            pass_all(initial.take().unwrap_or_default(), &mut on_event);
                         }
                         (WatchEvent::Added(object) | WatchEvent::Modified(object), _) => {
                             on_event(FollowEvent::Put(Arc::clone(object.object())));
@@ -55,4 +60,13 @@ impl Cache {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+/// Passes all objects to a follower. If they are many, other tasks continue on another thread.
+fn pass_all(objects: Vec<Arc<Object>>, on_event: &mut impl FnMut(FollowEvent)) {
+    let has_threads = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
+    if objects.len() >= MANY_OBJECTS && has_threads {
+        return tokio::task::block_in_place(|| on_event(FollowEvent::All(objects)));
+    }
+    on_event(FollowEvent::All(objects));
 }

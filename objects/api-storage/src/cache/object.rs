@@ -159,7 +159,7 @@ pub enum EncodedPart {
     Metadata,
 }
 
-type EncodedSlot = OnceLock<Box<[u8]>>;
+type EncodedSlot = OnceLock<Bytes>;
 
 #[derive(Deserialize, Default)]
 struct Metadata {

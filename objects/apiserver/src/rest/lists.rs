@@ -11,7 +11,7 @@ use serde_json::json;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
 use super::resource_request::ResourceRequest;
-use super::response::{self, AuditedJson, HttpResponse};
+use super::response::{self, AuditedJson, Body, HttpResponse};
 use super::shapes::Shaper;
 use super::yaml;
 
@@ -147,8 +147,8 @@ pub(super) async fn respond_in_protobuf(
     listed: &ListPage,
     form: ResponseForm,
 ) -> Result<HttpResponse, Status> {
-    let bytes = encoder.list(&metadata(listed), &listed.items).await?;
-    let mut response = response::typed(StatusCode::OK, form.content_type(), bytes);
+    let body = Body::list(encoder.list(&metadata(listed), &listed.items).await?);
+    let mut response = response::typed(StatusCode::OK, form.content_type(), body);
     if request.info.annotations.is_some() && form.shape == ResponseShape::Object {
         response.extensions_mut().insert(AuditedJson(request.resource().list(listed).into_bytes()));
     }

@@ -22,10 +22,15 @@ use schema::types::{Schema, TypeId};
 
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::resource_request::ResourceRequest;
+use super::response::ListChunks;
 use super::shapes::Shaper;
 
 /// The size of the length prefix before each event in a watch stream.
 pub(super) const LENGTH_BYTES: usize = 4;
+/// The size at which a chunk of a list is sent.
+const CHUNK_BYTES: usize = 64 * 1024;
+/// The two empty fields that follow the message in an envelope.
+const ENVELOPE_END: &[u8] = b"\x1a\x00\x22\x00";
 const METADATA: &str = "PartialObjectMetadata";
 const META_V1: &str = "meta.k8s.io/v1";
 const META_V1_BETA: &str = "meta.k8s.io/v1beta1";
@@ -38,7 +43,7 @@ pub(super) fn document(value: &Value) -> Result<Bytes, Status> {
     if api_version == META_V1_BETA && kind != METADATA {
         let item = type_of(META_V1, METADATA)?;
         let items = value["items"].as_array().into_iter().flatten().map(|it| message(item, it));
-        return head.list(&value["metadata"], &items.collect::<Result<Vec<_>, _>>()?);
+        return Ok(head.list(&value["metadata"], items.collect::<Result<_, _>>()?)?.into_bytes());
     }
     Ok(head.object(&message(type_of(api_version, kind)?, value)?))
 }
@@ -51,7 +56,7 @@ pub(super) fn list(
 ) -> Result<Bytes, Status> {
     let head = TypeHead { api_version: resource.facts.api_version(), kind: resource.list_kind() };
     let messages = items.map(|item| message(resource.type_id, &item?));
-    head.list(metadata, &messages.collect::<Result<Vec<_>, _>>()?)
+    Ok(head.list(metadata, messages.collect::<Result<_, _>>()?)?.into_bytes())
 }
 
 /// Wraps an encoded object in a length-prefixed watch event.
@@ -108,18 +113,18 @@ impl CachedEncoder {
         &self,
         metadata: &Value,
         items: &[Arc<Object>],
-    ) -> Result<Bytes, Status> {
+    ) -> Result<ProtobufList, Status> {
         let mut messages = Vec::with_capacity(items.len());
         for item in items {
             // Yield to other requests, because encoding a large resource for the first time is
             // slow.
             tokio::task::coop::consume_budget().await;
-            messages.push(self.message(item)?);
+            messages.push(self.message(item)?.clone());
         }
-        self.head.list(metadata, &messages)
+        self.head.list(metadata, messages)
     }
 
-    fn message<'a>(&self, object: &'a Object) -> Result<&'a [u8], Status> {
+    fn message<'a>(&self, object: &'a Object) -> Result<&'a Bytes, Status> {
         let slot = object.encoded(self.part);
         if let Some(message) = slot.get() {
             return Ok(message);
@@ -137,7 +142,55 @@ impl CachedEncoder {
                 message(type_of(META_V1, METADATA)?, &metadata)?
             }
         };
-        Ok(slot.get_or_init(|| message[..].into()))
+        Ok(slot.get_or_init(|| Bytes::copy_from_slice(&message)))
+    }
+}
+
+/// An iterator over the chunks of a list. It shares the items with the cache, so a list that is
+/// being sent is never in memory as a whole.
+#[derive(Clone)]
+pub(super) struct ProtobufList {
+    /// The bytes before the first item. Empty once they have been written.
+    head: Vec<u8>,
+    items: std::vec::IntoIter<Bytes>,
+    items_field: u32,
+    bytes_left: usize,
+}
+
+impl ProtobufList {
+    fn into_bytes(self) -> Bytes {
+        Vec::from_iter(self).concat().into()
+    }
+}
+
+impl Iterator for ProtobufList {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        if self.bytes_left == 0 {
+            return None;
+        }
+        let mut out = std::mem::take(&mut self.head);
+        out.reserve(self.bytes_left.min(CHUNK_BYTES));
+        while out.len() < CHUNK_BYTES {
+            let Some(item) = self.items.next() else {
+                out.extend(ENVELOPE_END);
+                break;
+            };
+            put_field(&mut out, self.items_field, &item);
+        }
+        self.bytes_left -= out.len();
+        Some(out.into())
+    }
+}
+
+impl ListChunks for ProtobufList {
+    fn bytes_left(&self) -> usize {
+        self.bytes_left
+    }
+
+    fn to_vec(&self) -> Vec<Bytes> {
+        self.clone().collect()
     }
 }
 
@@ -149,35 +202,32 @@ struct TypeHead {
 
 impl TypeHead {
     fn object(&self, message: &[u8]) -> Bytes {
-        self.envelope(message.len(), &|out| out.extend_from_slice(message))
+        [&self.start_envelope(message.len()), message, ENVELOPE_END].concat().into()
     }
 
-    fn list(&self, metadata: &Value, items: &[impl AsRef<[u8]>]) -> Result<Bytes, Status> {
+    fn list(&self, metadata: &Value, items: Vec<Bytes>) -> Result<ProtobufList, Status> {
         let list_meta = Schema::builtin().named("meta/v1.ListMeta").expect("a built-in type");
         let metadata = message(list_meta, metadata)?;
         // Compat: the `meta.k8s.io/v1beta1` list has its two field numbers swapped.
         let (of_metadata, of_items) =
             if self.api_version == META_V1_BETA { (2, 1) } else { (1, 2) };
-        let length: usize = items.iter().map(|item| field_bytes(item.as_ref().len())).sum();
-        Ok(self.envelope(field_bytes(metadata.len()) + length, &|out| {
-            put_field(out, of_metadata, &metadata);
-            items.iter().for_each(|item| put_field(out, of_items, item.as_ref()));
-        }))
+        let length: usize = items.iter().map(|item| field_bytes(item.len())).sum();
+        let mut head = self.start_envelope(field_bytes(metadata.len()) + length);
+        put_field(&mut head, of_metadata, &metadata);
+        let bytes_left = head.len() + length + ENVELOPE_END.len();
+        Ok(ProtobufList { head, items: items.into_iter(), items_field: of_items, bytes_left })
     }
 
-    fn envelope(&self, length: usize, put_message: &dyn Fn(&mut Vec<u8>)) -> Bytes {
+    /// Returns the bytes that precede a message of this length.
+    fn start_envelope(&self, length: usize) -> Vec<u8> {
         let head = field_bytes(self.api_version.len()) + field_bytes(self.kind.len());
-        let fields: usize = [head, length, 0, 0].into_iter().map(field_bytes).sum();
-        let mut out = Vec::with_capacity(MAGIC.len() + fields);
+        let mut out = Vec::with_capacity(head + 16);
         out.extend(MAGIC);
         put_length(&mut out, 1, head);
         put_field(&mut out, 1, self.api_version.as_bytes());
         put_field(&mut out, 2, self.kind.as_bytes());
         put_length(&mut out, 2, length);
-        put_message(&mut out);
-        put_field(&mut out, 3, b"");
-        put_field(&mut out, 4, b"");
-        out.into()
+        out
     }
 }
 
@@ -210,4 +260,21 @@ fn put_length(out: &mut Vec<u8>, number: u32, length: usize) {
 fn put_field(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     put_length(out, number, bytes.len());
     out.extend_from_slice(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_list_is_sent_in_small_chunks_of_the_announced_length() {
+        let head = TypeHead { api_version: "v1".to_owned(), kind: "PodList".to_owned() };
+        for count in [0, 8, 500] {
+            let list = head.list(&serde_json::json!({}), vec![vec![7; 9000].into(); count]).unwrap();
+            let chunks = list.to_vec();
+            assert!(chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_BYTES));
+            let bytes = chunks.concat();
+            assert!(bytes.len() == list.bytes_left && bytes.ends_with(ENVELOPE_END));
+        }
+    }
 }

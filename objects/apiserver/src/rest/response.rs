@@ -28,9 +28,26 @@ const COMPRESS_FROM_BYTES: u64 = 128 * 1024;
 
 type Chunks = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
+/// A list of known length that is serialized while it is sent.
+pub(super) trait ListChunks: Iterator<Item = Bytes> + Send {
+    fn bytes_left(&self) -> usize;
+    /// Returns the remaining chunks without consuming them.
+    fn to_vec(&self) -> Vec<Bytes>;
+}
+
+impl ListChunks for ListJson {
+    fn bytes_left(&self) -> usize {
+        ListJson::bytes_left(self)
+    }
+
+    fn to_vec(&self) -> Vec<Bytes> {
+        self.clone().collect()
+    }
+}
+
 enum Content {
     Pieces(VecDeque<Bytes>),
-    List(Box<ListJson>),
+    List(Box<dyn ListChunks>),
     Stream(Chunks),
 }
 
@@ -46,11 +63,15 @@ impl Body {
         Body(Content::Pieces(pieces.into_iter().filter(|piece| !piece.is_empty()).collect()))
     }
 
+    pub(super) fn list(chunks: impl ListChunks + 'static) -> Self {
+        Body(Content::List(Box::new(chunks)))
+    }
+
     /// Returns all chunks of the body, or `None` if the body is a stream.
     pub(crate) fn pieces_so_far(&self) -> Option<Vec<Bytes>> {
         match &self.0 {
             Content::Pieces(pieces) => Some(pieces.iter().cloned().collect()),
-            Content::List(list) => Some(list.clone().collect()),
+            Content::List(list) => Some(list.to_vec()),
             Content::Stream(_) => None,
         }
     }
@@ -232,7 +253,7 @@ pub(crate) fn json(code: StatusCode, form: ResponseForm, json: Bytes) -> HttpRes
 /// Builds a response from a list of cached objects.
 pub(crate) fn list(form: ResponseForm, list: ListJson) -> HttpResponse {
     if form.encoding == Encoding::Json && !form.pretty {
-        return typed(StatusCode::OK, form.content_type(), Body(Content::List(Box::new(list))));
+        return typed(StatusCode::OK, form.content_type(), Body::list(list));
     }
     json(StatusCode::OK, form, list.into_bytes())
 }
