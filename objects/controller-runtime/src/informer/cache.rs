@@ -108,6 +108,12 @@ impl ObjectCache {
         self.contents.read().objects.get(key).cloned()
     }
 
+    /// Returns the cached object if it is the same version as `listed`, and otherwise `listed`.
+    pub(super) fn share(&self, listed: SharedObject) -> SharedObject {
+        let cached = self.get(&key_of(&listed));
+        cached.filter(|cached| cached.metadata() == listed.metadata()).unwrap_or(listed)
+    }
+
     pub(super) fn list(&self) -> Vec<SharedObject> {
         self.contents.read().objects.values().cloned().collect()
     }

@@ -288,7 +288,9 @@ impl Informers {
         let start = || {
             let cache = ObjectCache::new();
             let (target, shutdown) = (cache.clone(), self.shutdown.clone());
-            let reader = ObjectReader { parse, stand_in, metadata: |it| it.metadata() };
+            let known = cache.clone();
+            let share = Box::new(move |listed| known.share(listed));
+            let reader = ObjectReader { parse, stand_in, metadata: |it| it.metadata(), share };
             let apply = Box::new(move |update: Update<SharedObject>| target.apply(update));
             let watch = follow_with(reader, endpoint, WatchParams::default(), shutdown, apply);
             let health = self.health.watch(format!("{plural}.{group}").trim_end_matches('.'));
@@ -376,6 +378,16 @@ mod tests {
         informer.apply(Update::Restarted(vec![config_map("c", None)]));
         assert_eq!(*log.lock(), ["added b", "deleted b", "added c"]);
         assert!(informer.is_synced());
+    }
+
+    #[test]
+    fn relist_shares_only_the_objects_that_have_not_changed() {
+        let informer = Informer::detached();
+        informer.apply(Update::Applied(config_map("a", Some("x"))));
+        for (owner, is_shared) in [("x", true), ("y", false)] {
+            let listed = informer.cache.share(Arc::new(config_map("a", Some(owner))));
+            assert_eq!(Arc::ptr_eq(&listed, &informer.cache.list()[0]), is_shared);
+        }
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub async fn follow<K>(
 ) where
     K: Resource + DeserializeOwned + Send + 'static,
 {
-    let reader = ObjectReader { parse: parse::<K>, stand_in: from_metadata, metadata: K::meta };
+    let reader = ObjectReader { parse: parse::<K>, stand_in: from_metadata, metadata: K::meta, share: Box::new(|it| it) };
     follow_with(reader, api.endpoint, selector, shutdown, Box::new(on_update)).await;
 }
 
@@ -93,6 +93,9 @@ pub(crate) struct ObjectReader<K> {
     /// Builds the placeholder that is passed on for an object that cannot be parsed.
     pub stand_in: fn(ObjectMeta) -> Option<K>,
     pub(crate) metadata: fn(&K) -> &ObjectMeta,
+    /// Replaces a listed object by an equal one that the handler already has, so that a relist
+    /// does not hold every object twice.
+    pub(crate) share: Box<dyn Fn(K) -> K + Send + Sync>,
 }
 
 type UpdateHandler<K> = Box<dyn FnMut(Update<K>) + Send>;
@@ -257,7 +260,7 @@ impl<K> Reflector<K> {
         let list = self.endpoint.send(self.endpoint.path.list(&params)).returning_text().await?;
         let metadata: ListMeta = parse(member(&list, "metadata").unwrap_or_default())?;
         let items = member(&list, "items").ok_or_else(|| malformed("a list has no items"))?;
-        let state = elements(items).map(|item| self.read_object(item)).collect::<Result<_, _>>()?;
+        let state = elements(items).map(|item| self.read_object(item).map(&self.reader.share)).collect::<Result<_, _>>()?;
         self.pass_on(Update::Restarted(state));
         self.revision = metadata.resource_version;
         Ok(())
@@ -319,7 +322,7 @@ impl<K> Reflector<K> {
         if is_gone {
             state.retain(|other| metadata(other).uid != metadata(&object).uid);
         } else {
-            state.push(object);
+            state.push((self.reader.share)(object));
         }
         Ok(None)
     }
@@ -377,7 +380,7 @@ mod tests {
         let reader = ObjectReader {
             parse: parse::<ConfigMap>,
             stand_in: from_metadata,
-            metadata: ConfigMap::meta,
+            metadata: ConfigMap::meta, share: Box::new(|it| it),
         };
         let endpoint = Api::<ConfigMap>::all(client).endpoint;
         let mut reflector =
