@@ -20,6 +20,8 @@ impl Wake {
         let mut raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
         if !*raised {
             *raised = true;
+            // The woken thread would otherwise block again at once, on the mutex.
+            drop(raised);
             self.condition.notify_one();
             self.notify.notify_one();
         }
