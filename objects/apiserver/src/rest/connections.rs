@@ -43,9 +43,12 @@ const STREAM_ERRORS_MAX: usize = 100_000;
 /// for each of a user's groups.
 const HEADER_LINES_MAX: usize = 4096;
 
-/// The number of TLS handshakes that may begin before other tasks run again. Without this limit,
-/// every request would wait behind the handshakes of thousands of nodes that reconnect at once.
-const HANDSHAKES_AT_ONCE: usize = 4;
+/// The number of new connections that may proceed before the waiting tasks have run. Without this
+/// limit, every request would wait behind thousands of nodes that reconnect at once.
+const CONNECTIONS_AT_ONCE: usize = 8;
+
+/// The turns of new connections: for the TLS handshake, and for the first requests.
+type ConnectionTurns = Arc<[Semaphore; 2]>;
 
 /// A function that returns the current TLS configuration for a new connection.
 type CurrentTls = Arc<dyn Fn() -> Arc<rustls::ServerConfig> + Send + Sync>;
@@ -66,7 +69,7 @@ pub fn accept_connections(listener: TcpListener, connections_max: usize) -> Conn
 /// Serves connections until shutdown, and returns once they have closed.
 pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc<ApiState>) {
     let (shutdown, mut connections) = (state.shutdown.clone(), JoinSet::new());
-    let turns = Arc::new(Semaphore::new(HANDSHAKES_AT_ONCE));
+    let turns = Arc::new([CONNECTIONS_AT_ONCE; 2].map(Semaphore::new));
     loop {
         tokio::select! {
             () = shutdown.cancelled() => break,
@@ -92,7 +95,7 @@ pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc
 async fn connection(
     stream: CountedSocket,
     tls: CurrentTls,
-    turns: Arc<Semaphore>,
+    turns: ConnectionTurns,
     state: Arc<ApiState>,
 ) {
     let handshake = async {
@@ -100,9 +103,7 @@ async fn connection(
         socket2::SockRef::from(&stream.socket).set_tcp_keepalive(&TCP_KEEPALIVE)?;
         // A turn never waits for the client, so a silent client delays no other.
         stream.socket.readable().await?;
-        let turn = turns.acquire().await;
-        tokio::task::yield_now().await;
-        drop(turn);
+        take_turn(&turns[0]).await;
         TlsAcceptor::from(tls()).accept(stream).await
     };
     let stream = tokio::select! {
@@ -113,9 +114,17 @@ async fn connection(
             Err(_) => return,
         },
     };
+    take_turn(&turns[1]).await;
     if let Err(error) = serve_http(stream, state).await {
         tracing::debug!(%error, "a connection closed with an error");
     }
+}
+
+/// Waits behind the tasks in the runtime's shared queue, which include the writes that the store has
+/// confirmed. A wake-up from another thread joins that queue, whereas `yield_now` would overtake it.
+async fn take_turn(turns: &Semaphore) {
+    let _turn = turns.acquire().await;
+    drop(tokio::task::spawn_blocking(|| ()).await);
 }
 
 async fn serve_http(
