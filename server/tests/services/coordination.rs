@@ -236,3 +236,15 @@ async fn observe_reports_every_leader_and_proclaimed_value() {
     campaign(&node, second, "two").await;
     assert_eq!(next().await, "two");
 }
+
+#[tokio::test]
+async fn leader_with_a_large_value_stays_the_only_leader() {
+    let node = one().await;
+    let campaign = CampaignRequest { name: "e".into(), lease: 0, value: vec![7; 600_000].into() };
+    node.election().campaign(campaign.clone()).await.unwrap();
+    let leader = node.election().leader(LeaderRequest { name: "e".into() }).await.unwrap();
+    assert_eq!(leader.into_inner().kv.unwrap().value, campaign.value);
+    let mut second = tonic::Request::new(campaign);
+    second.set_timeout(std::time::Duration::from_millis(500));
+    assert!(node.election().campaign(second).await.is_err());
+}

@@ -26,10 +26,13 @@ pub(crate) struct KvService(pub(crate) Arc<Member>);
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
-#[tonic::async_trait]
-impl Kv for KvService {
-    async fn range(&self, request: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
-        let delivery = long_response::ResponseDelivery::for_request(&request);
+impl KvService {
+    /// Serves a range call, and returns the whole response. [`Kv::range`] leaves a large response
+    /// empty for the connection to fill, so code in this process must not call it.
+    pub(super) async fn read(
+        &self,
+        request: Request<RangeRequest>,
+    ) -> Result<spliced::RangeResponse, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         if !request.serializable && self.0.is_learner() {
             return Err(status(EtcdError::NotSupportedForLearner));
@@ -37,7 +40,15 @@ impl Kv for KvService {
         validate::check_range(&request).map_err(status)?;
         let mut response = self.0.range(&caller, request).await?;
         self.0.fill_header(&mut response.header);
-        Ok(long_response::build_response(response, &delivery))
+        Ok(response)
+    }
+}
+
+#[tonic::async_trait]
+impl Kv for KvService {
+    async fn range(&self, request: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
+        let delivery = long_response::ResponseDelivery::for_request(&request);
+        Ok(long_response::build_response(self.read(request).await?, &delivery))
     }
 
     type RangeStreamStream = RangeStream;
@@ -46,6 +57,7 @@ impl Kv for KvService {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         validate::check_range(&request).map_err(status)?;
         check_streamable(&request)?;
+        caller.update_record(|record| record.set_keys(&request.key, &request.range_end));
         if needs_sorting(&request) {
             let mut sorted = self.0.range(&caller, request).await?;
             self.0.fill_header(&mut sorted.header);

@@ -89,10 +89,8 @@ impl OwnClient {
 
     /// Reads the first key of a range, linearizably.
     pub(crate) async fn first(&self, request: RangeRequest) -> Result<FirstKey, Status> {
-        let response = KvService(Arc::clone(&self.member))
-            .range(self.build_request(request))
-            .await?
-            .into_inner();
+        let response =
+            KvService(Arc::clone(&self.member)).read(self.build_request(request)).await?;
         Ok(FirstKey {
             first: response.kvs.first().map(decode_key_value).transpose()?,
             header: response.header.unwrap_or_default(),
