@@ -110,7 +110,7 @@ impl ObjectCache {
 
     /// Returns the cached object if it is the same version as `listed`, and otherwise `listed`.
     pub(super) fn share(&self, listed: SharedObject) -> SharedObject {
-        let cached = self.get(&key_of(&listed));
+        let cached = self.get(&key_of(&listed)).filter(|it| UnreadableObject::of(it).is_none());
         cached.filter(|cached| cached.metadata() == listed.metadata()).unwrap_or(listed)
     }
 

@@ -78,7 +78,12 @@ pub async fn follow<K>(
 ) where
     K: Resource + DeserializeOwned + Send + 'static,
 {
-    let reader = ObjectReader { parse: parse::<K>, stand_in: from_metadata, metadata: K::meta, share: Box::new(|it| it) };
+    let reader = ObjectReader {
+        parse: parse::<K>,
+        stand_in: from_metadata,
+        metadata: K::meta,
+        share: Box::new(|it| it),
+    };
     follow_with(reader, api.endpoint, selector, shutdown, Box::new(on_update)).await;
 }
 
@@ -260,7 +265,9 @@ impl<K> Reflector<K> {
         let list = self.endpoint.send(self.endpoint.path.list(&params)).returning_text().await?;
         let metadata: ListMeta = parse(member(&list, "metadata").unwrap_or_default())?;
         let items = member(&list, "items").ok_or_else(|| malformed("a list has no items"))?;
-        let state = elements(items).map(|item| self.read_object(item).map(&self.reader.share)).collect::<Result<_, _>>()?;
+        let state = elements(items)
+            .map(|item| self.read_object(item).map(&self.reader.share))
+            .collect::<Result<_, _>>()?;
         self.pass_on(Update::Restarted(state));
         self.revision = metadata.resource_version;
         Ok(())
@@ -380,7 +387,8 @@ mod tests {
         let reader = ObjectReader {
             parse: parse::<ConfigMap>,
             stand_in: from_metadata,
-            metadata: ConfigMap::meta, share: Box::new(|it| it),
+            metadata: ConfigMap::meta,
+            share: Box::new(|it| it),
         };
         let endpoint = Api::<ConfigMap>::all(client).endpoint;
         let mut reflector =
