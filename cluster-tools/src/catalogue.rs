@@ -135,6 +135,9 @@ catalogue! {
     BadRequest "E-CTL-038" 1 "the server rejected the request as invalid",
         "A value is out of range, or two parts of the request conflict.",
         "The error message describes the problem; nothing was changed.";
+    Limited "E-CTL-039" 1 "a limit applies, or cannot be changed",
+        "An operator has limited this client or prefix, or the limit cannot be changed as requested; nothing was changed.",
+        "`engram ctl limit list` shows the limits and their usage to a user with the root role.";
     MemberNotFound "E-CTL-040" 1 "no such member",
         "The ID or name is not in the member list; IDs are hexadecimal and never reused.",
         "`engram ctl member list` shows ids and names.";
@@ -249,6 +252,11 @@ const MESSAGES: &[(&str, Id)] = &[
     ("message larger than max", Id::TooLarge),
     ("too many operations", Id::TooLarge),
     ("database space exceeded", Id::NoSpace),
+    ("prefix quota exceeded", Id::Limited),
+    ("rate limit exceeded", Id::Limited),
+    ("the first limit or repair", Id::Limited),
+    ("client is blocked", Id::Limited),
+    ("limit or quota not found", Id::Limited),
     ("too many requests", Id::Overloaded),
     ("corrupt cluster", Id::Corrupt),
     ("member not found", Id::MemberNotFound),

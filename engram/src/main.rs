@@ -19,6 +19,7 @@ use std::process::ExitCode;
 
 use ::server::version::ETCD_VERSION;
 use cluster_tools::CalledAs;
+use cluster_tools::ctl::CtlHelpers;
 use tikv_jemallocator::Jemalloc;
 
 use crate::server::wiring;
@@ -28,6 +29,9 @@ use crate::system::dns;
 /// and free small blocks, and jemalloc saves a tenth of a put's CPU time.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
+
+const CTL_HELPERS: CtlHelpers =
+    CtlHelpers { find_servers: dns::find_servers, serve_console: ::server::serve_remote_console };
 
 fn main() -> ExitCode {
     let code = run_command();
@@ -42,7 +46,7 @@ fn run_command() -> ExitCode {
         return server::run(args, server::CalledAs::Etcd);
     }
     if is_invoked_as(&program, "etcdctl") {
-        return cluster_tools::ctl::run(args, CalledAs::Etcdctl(ETCD_VERSION), dns::find_servers);
+        return cluster_tools::ctl::run(args, CalledAs::Etcdctl(ETCD_VERSION), CTL_HELPERS);
     }
     if is_invoked_as(&program, "etcdutl") {
         return cluster_tools::util::run(
@@ -68,7 +72,7 @@ fn run_command() -> ExitCode {
         "apiserver" => apiserver::run(args),
         "controllers" => controllers::run(args, controllers::CalledAs::Engram),
         "node" => node::run(args),
-        "ctl" => cluster_tools::ctl::run(args, CalledAs::Engram, dns::find_servers),
+        "ctl" => cluster_tools::ctl::run(args, CalledAs::Engram, CTL_HELPERS),
         "util" => cluster_tools::util::run(args, CalledAs::Engram, wiring::STATE_OPENERS),
         "bench" => cluster_tools::bench::run(args),
         "completions" => manual::completions(args),

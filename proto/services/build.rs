@@ -20,6 +20,7 @@ const SERVICES: &[&str] = &[
     "etcd/lock.proto",
     "etcd/maintenance.proto",
     "etcd/watch.proto",
+    "engram/admin.proto",
     "engram/peer.proto",
 ];
 
@@ -30,6 +31,7 @@ const PACKAGES: &[(&str, &str)] = &[
     (".authpb", "::proto::authpb"),
     (".v3lockpb", "::proto::v3lockpb"),
     (".v3electionpb", "::proto::v3electionpb"),
+    (".engram.admin", "::proto::admin"),
     (".engram.log", "::proto::log"),
     (".engram.peer", "::proto::peer"),
 ];
@@ -57,6 +59,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         .open_files(of_etcd)?
         .encode_file_descriptor_set();
     std::fs::write(out.join("descriptors.bin"), descriptors)?;
+    let mut admin = protox::Compiler::new([ROOT])?;
+    let admin = admin.open_file("engram/admin.proto")?.encode_file_descriptor_set();
+    std::fs::write(out.join("admin.bin"), admin)?;
 
     let clients = builder(&out.join("clients"))?.build_server(false);
     clients.compile_fds(files.clone())?;

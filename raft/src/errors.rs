@@ -34,6 +34,9 @@ pub enum StartError {
     /// The log or the identity file cannot be read or written.
     #[error("log: {0}")]
     Log(String),
+    /// The log has lost entries or its vote.
+    #[error("log: {0}")]
+    LogDamaged(String),
     /// The state cannot be read or written.
     #[error(transparent)]
     Storage(#[from] store::StorageError),
@@ -43,6 +46,19 @@ pub enum StartError {
     /// A file or thread could not be created.
     #[error(transparent)]
     Io(#[from] std::io::Error),
+}
+
+impl StartError {
+    /// Returns whether the member's data is damaged or lost, so that only new data helps.
+    pub fn is_data_loss(&self) -> bool {
+        matches!(
+            self,
+            Self::AlreadyBootstrapped(_)
+                | Self::Identity(_)
+                | Self::LogDamaged(_)
+                | Self::Storage(store::StorageError::Damaged(_))
+        )
+    }
 }
 
 /// The reason why a proposal did not return a result.

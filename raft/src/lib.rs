@@ -63,6 +63,7 @@ pub use peer::url::PeerUrl;
 pub use peer::{
     Lane, LeaderCalls, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, Transport,
 };
+pub use start::repair::{bind_repaired, read_repair_contacts};
 pub use start::restore::{
     RestorePlan, RestoredState, bind_restored, build_migrated_state, build_restored_state,
 };

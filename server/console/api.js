@@ -46,6 +46,15 @@ export async function request(path, body, signal = AbortSignal.timeout(TIMEOUT_M
 /** @type {(rpc: string, body?: object) => Promise<any>} */
 export const call = async (rpc, body = {}) => (await request(`v3/${rpc}`, body)).json();
 
+/**
+ * Calls Engram's own service. Returns `undefined` if the user lacks the root role, or the member lacks the service.
+ * @type {(rpc: string) => Promise<any>}
+ */
+export const callIfRoot = (rpc) =>
+  call(`engram/${rpc}`).catch((error) => {
+    if (!/permission denied|unknown service/.test(error.message)) throw error;
+  });
+
 /** @type {(kv: any) => KeyValue} */
 export const decode = (kv) => ({ ...kv, key: atob(kv.key), value: atob(kv.value ?? "") });
 

@@ -52,8 +52,17 @@ export function prefixEnd(prefix) {
  */
 export function parseJson(bytes) {
   try {
-    return JSON.parse(UTF8.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0))));
+    return JSON.parse(UTF8.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0))), keepDigits);
   } catch {
     return undefined;
   }
 }
+
+/**
+ * Keeps the digits of an integer that a `number` would round, in browsers that provide them.
+ * @type {(name: string, value: unknown, context?: {source: string}) => unknown}
+ */
+const keepDigits = (_, value, context) =>
+  context && Number.isInteger(value) && !Number.isSafeInteger(value)
+    ? /** @type {any} */ (JSON).rawJSON(context.source)
+    : value;

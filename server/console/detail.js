@@ -2,15 +2,18 @@
 
 import { range } from "./api.js";
 import { parseJson, preview, toText } from "./bytes.js";
-import { box, element, linkButton, muted } from "./dom.js";
+import { box, element, linkButton, muted, tabs } from "./dom.js";
 import { hex, indent, size } from "./format.js";
-import { isSecret } from "./kubernetes.js";
+import { isSecret, registry } from "./kubernetes.js";
 import { address } from "./route.js";
+import { summarize } from "./summary.js";
+import { toYaml } from "./yaml.js";
 
 /** @typedef {import("./api.js").KeyValue} KeyValue */
 
 /** @type {(dialog: HTMLDialogElement, params: import("./route.js").Params) => Promise<void>} */
-export async function showDetail(dialog, { key, revision }) {
+export async function showDetail(dialog, params) {
+  const { key, revision } = params;
   dialog.replaceChildren();
   if (!key) return dialog.close();
   const [title, content, close] = [element("code"), box(""), linkButton("Close", {})];
@@ -29,10 +32,23 @@ export async function showDetail(dialog, { key, revision }) {
       kv.version === "1" ? "" : linkButton("Previous version", { key, revision: before }),
       revision ? linkButton("Latest version", { key }) : "",
     );
-    content.append(facts(kv), versions, isSecret(kv) ? hiddenValue(kv) : value(kv));
+    content.append(facts(kv), versions);
+    const object = parseJson(kv.value);
+    if (isSecret(kv)) content.append(hiddenValue(kv));
+    else if (!object?.kind || !object.metadata?.name) content.append(value(kv));
+    else await showObject(content, kv, object, params);
   } catch (error) {
     content.append(box("banner", /** @type {Error} */ (error).message));
   }
+}
+
+/** @type {(content: Element, kv: KeyValue, object: any, params: import("./route.js").Params) => Promise<void>} */
+async function showObject(content, kv, object, params) {
+  const { key, revision = "", tab = "Status" } = params;
+  const names = ["Status", "YAML", "Stored value"];
+  content.append(tabs("Forms", names.map((it) => [it, address({ key, revision, tab: it }), it === tab])));
+  if (tab === "Status") content.append(await summarize(object, registry(params)));
+  else content.append(tab === "YAML" ? element("pre", {}, toYaml(object)) : value(kv));
 }
 
 /** @param {KeyValue} kv */

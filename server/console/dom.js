@@ -42,6 +42,14 @@ export const linkButton = (text, changes) =>
 export const keyLink = (key, text = preview(key), revision = "") =>
   element("a", { href: address({ key: btoa(key), revision }) }, element("code", {}, text));
 
+/** @type {(label: string, links: [text: string, href: string, isCurrent: boolean][]) => HTMLElement} */
+export function tabs(label, links) {
+  const items = links.map(([text, href, isCurrent]) =>
+    element("a", { href, ariaCurrent: isCurrent ? "page" : null }, text),
+  );
+  return element("nav", { className: "tabs", ariaLabel: label }, ...items);
+}
+
 /** @type {(headings: string[], rows: Child[][], whenEmpty: string) => HTMLElement} */
 export function table(headings, rows, whenEmpty) {
   if (!rows.length) return element("p", { className: "card empty muted" }, whenEmpty);

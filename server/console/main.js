@@ -5,6 +5,7 @@ import { showDetail } from "./detail.js";
 import { box, element, muted, update } from "./dom.js";
 import { showEvents } from "./events.js";
 import { showKeys } from "./keys.js";
+import { showLoad } from "./load.js";
 import { showObjects } from "./objects.js";
 import { showOverview } from "./overview.js";
 import { address, currentRoute } from "./route.js";
@@ -12,6 +13,7 @@ import { showWatches } from "./watches.js";
 
 const VIEWS = [
   { name: "overview", title: "Overview", show: showOverview },
+  { name: "load", title: "Load", show: showLoad },
   { name: "keys", title: "Keys", show: showKeys },
   { name: "watches", title: "Watches", show: showWatches },
   { name: "objects", title: "Objects", show: showObjects },

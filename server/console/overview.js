@@ -1,8 +1,10 @@
 // The view of the cluster: leader, members, size and rates, as this member sees them.
 
-import { call, metrics } from "./api.js";
+import { call, callIfRoot, metrics } from "./api.js";
+import { rateCharts } from "./charts.js";
 import { badge, box, element, muted, table, tile, update } from "./dom.js";
 import { hex, number, size } from "./format.js";
+import { clusterHealth } from "./members.js";
 
 /**
  * @typedef {import("./api.js").Metrics} Metrics
@@ -12,39 +14,33 @@ import { hex, number, size } from "./format.js";
  *   errors?: string[]}} Status
  */
 
-const SAMPLES_MAX = 60;
-const SYNC = "etcd_disk_wal_fsync_duration_seconds";
-
-/** @type {Record<string, (rate: Metrics) => number>} */
-const CHARTS = {
-  "Writes / s": (rate) => rate("etcd_mvcc_put_total") + rate("etcd_mvcc_delete_total"),
-  "Reads / s": (rate) => rate("etcd_mvcc_range_total"),
-  "Watch events / s": (rate) => rate("etcd_debugging_mvcc_events_total"),
-  "Mean log sync, ms": (rate) => (1000 * rate(`${SYNC}_sum`)) / (rate(`${SYNC}_count`) || 1),
-};
+const HEADINGS = ["Name", "Role", "Connection", "ID", "Client URLs", "Peer URLs"];
 
 /** @param {import("./route.js").Visit} visit */
 export function showOverview({ root, repeat }) {
-  const content = root.appendChild(box(""));
+  const [content, cluster] = [box(""), box("")];
+  root.append(content, element("h2", {}, "Members"), cluster);
   const charts = rateCharts();
+  /** @type {() => Promise<[Status, {members: Member[]}, Metrics]>} */
+  const read = () => Promise.all([call("maintenance/status"), call("cluster/member/list"), metrics()]);
   repeat(1000, async () => {
-    /** @type {[Status, {members: Member[]}, Metrics]} */
-    const [status, { members }, now] = await Promise.all([
-      call("maintenance/status"),
-      call("cluster/member/list"),
-      metrics(),
-    ]);
-    members.sort((a, b) => (a.name ?? "").localeCompare(b.name ?? ""));
-    const rows = members.map((member) => memberRow(member, status, now));
+    const [[status, { members }, now], history] = await Promise.all([read(), callIfRoot("history")]);
     update(
       content,
       box("banner", ...(status.errors ?? []).map((text) => box("", text))),
       summary(status, members, now),
       element("h2", {}, "Rates on this member"),
-      charts(now),
-      element("h2", {}, "Members"),
-      table(["Name", "Role", "Connection", "ID", "Client URLs", "Peer URLs"], rows, "No members."),
+      charts(now, history?.samples),
     );
+  });
+  // A member that does not respond delays this task, and must not delay the charts.
+  repeat(2000, async () => {
+    const [[status, { members }, now], overview] = await Promise.all([read(), callIfRoot("overview")]);
+    if (overview) return update(cluster, ...clusterHealth(overview, status.leader));
+    members.sort((a, b) => (a.name ?? "").localeCompare(b.name ?? ""));
+    const rows = members.map((member) => memberRow(member, status, now));
+    const hint = muted("A user with the root role also sees each member's health, and an hour of rates.");
+    update(cluster, table(HEADINGS, rows, "No members."), element("p", {}, hint));
   });
 }
 
@@ -90,44 +86,4 @@ function connection({ ID }, { header, leader }, now) {
   if (leader !== header.member_id) return muted("only the leader knows");
   const answers = now("etcd_network_active_peers", `Remote="${hex(ID)}"`);
   return answers ? badge("connected", "good") : badge("unreachable", "bad");
-}
-
-/** Returns a function that takes each new scrape and draws the latest ones. */
-function rateCharts() {
-  /** @type {number[][]} */
-  let samples = [];
-  /** @type {{scrape: Metrics, atMs: number} | undefined} */
-  let previous;
-  return (/** @type {Metrics} */ now) => {
-    if (previous) {
-      const { scrape, atMs } = previous;
-      const seconds = (performance.now() - atMs) / 1000;
-      /** @type {Metrics} A restart resets the counters. */
-      const rate = (name) => Math.max(0, now(name) - scrape(name)) / seconds;
-      samples = [...samples, Object.values(CHARTS).map((of) => of(rate))].slice(-SAMPLES_MAX);
-    }
-    previous = { scrape: now, atMs: performance.now() };
-    const tiles = Object.keys(CHARTS).map((title, at) => {
-      const values = samples.map((sample) => sample[at]);
-      const latest = values.at(-1);
-      return tile(title, latest === undefined ? "–" : number(latest), sparkline(values));
-    });
-    return box("tiles", ...tiles);
-  };
-}
-
-/** @param {number[]} values */
-function sparkline(values) {
-  /** @type {(tag: string, attributes: Record<string, string>) => Element} */
-  const shape = (tag, attributes) => {
-    const node = document.createElementNS("http://www.w3.org/2000/svg", tag);
-    for (const [name, value] of Object.entries(attributes)) node.setAttribute(name, value);
-    return node;
-  };
-  const [top, width] = [Math.max(...values) || 1, Math.max(1, values.length - 1)];
-  const points = values.map((value, at) => `${at},${98 - (94 * value) / top}`).join(" ");
-  const chart = shape("svg", { viewBox: `0 0 ${width} 100`, preserveAspectRatio: "none" });
-  const area = shape("polygon", { points: `0,100 ${points} ${width},100` });
-  if (values.length > 1) chart.append(area, shape("polyline", { points }));
-  return chart;
 }

@@ -24,7 +24,7 @@ export function currentRoute() {
  */
 export function address(changes = {}) {
   const { view, params } = currentRoute();
-  const all = Object.entries({ ...params, key: "", revision: "", ...changes });
+  const all = Object.entries({ ...params, key: "", revision: "", tab: "", ...changes });
   const query = String(new URLSearchParams(all.filter(([, value]) => value)));
   return `#${view}${query && "?"}${query}`;
 }

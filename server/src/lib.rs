@@ -27,7 +27,8 @@ mod random;
 mod spans;
 
 pub use api::connection_info::ConnectionInfo;
-pub use api::http::{GATEWAY_PATHS, GatewayPath, ProbeCheck, fuzz_gateway};
+pub use api::enable_overview;
+pub use api::http::{GATEWAY_PATHS, GatewayPath, ProbeCheck, fuzz_gateway, serve_remote_console};
 pub use api::in_process::{ClientService, client_service};
 pub use api::listeners::{
     ClientRuntimes, ClientThreads, Connection, ConnectionFilter, Listener, ReservedAddress,
@@ -39,6 +40,9 @@ pub use founding::check_founding;
 pub use member::disk_space::VolumeSpace;
 pub use member::error::ServeError;
 pub use member::health::DAMAGE_ADVICE;
+pub use member::reports::Examine;
 pub use member::tuning::Tuning;
+pub use member::upkeep::RECENT_REPAIR;
+pub use member::upkeep::request::{RepairDisk, RepairProgress, SelfRepair};
 pub use member::{Ids, Member, MemberParts, PublisherWrapper};
 pub use tls::PeerCertificate;

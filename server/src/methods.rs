@@ -1,7 +1,7 @@
 //! The table of all RPCs on the client port.
 //!
-//! Invariant: the table lists exactly the methods of etcd's services, gRPC health and reflection; a
-//! test compares it with the `.proto` files.
+//! Invariant: the table lists exactly the methods of etcd's services, Engram's own, gRPC health and
+//! reflection; a test compares it with the `.proto` files.
 
 /// The streaming type of a call, as in the metric label `grpc_type`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -37,6 +37,7 @@ pub enum Service {
     Health,
     Reflection,
     ReflectionAlpha,
+    Admin,
 }
 
 impl Service {
@@ -54,6 +55,7 @@ impl Service {
             Service::Health => "grpc.health.v1.Health",
             Service::Reflection => "grpc.reflection.v1.ServerReflection",
             Service::ReflectionAlpha => "grpc.reflection.v1alpha.ServerReflection",
+            Service::Admin => "engram.admin.Admin",
         }
     }
 }
@@ -76,7 +78,9 @@ impl Method {
     pub(crate) fn is_served_by_learners(&self) -> bool {
         matches!(
             (self.service, self.name),
-            (Service::Kv, "Range") | (Service::Maintenance, "Status" | "Snapshot")
+            (Service::Kv, "Range")
+                | (Service::Maintenance, "Status" | "Snapshot")
+                | (Service::Admin, _)
         )
     }
 }
@@ -143,6 +147,13 @@ pub const METHODS: &[Method] = &[
     method(Service::Health, "Watch", ServerStream),
     method(Service::Reflection, "ServerReflectionInfo", BidiStream),
     method(Service::ReflectionAlpha, "ServerReflectionInfo", BidiStream),
+    method(Service::Admin, "Overview", Unary),
+    method(Service::Admin, "History", Unary),
+    method(Service::Admin, "Load", Unary),
+    method(Service::Admin, "Sizes", Unary),
+    method(Service::Admin, "LimitList", Unary),
+    method(Service::Admin, "LimitChange", Unary),
+    method(Service::Admin, "RepairReset", Unary),
 ];
 
 #[cfg(test)]
@@ -154,7 +165,11 @@ mod tests {
     fn the_method_table_matches_the_proto_files() {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../proto/messages/proto");
         let names = ["kv", "watch", "lease", "cluster", "maintenance", "auth", "lock", "election"];
-        let files: Vec<String> = names.iter().map(|name| format!("etcd/{name}.proto")).collect();
+        let files: Vec<String> = names
+            .iter()
+            .map(|name| format!("etcd/{name}.proto"))
+            .chain(["engram/admin.proto".to_owned()])
+            .collect();
         let set = protox::compile(&files, [root]).expect("the proto files compile");
         let mut described = BTreeSet::new();
         for file in &set.file {
@@ -177,6 +192,6 @@ mod tests {
             .map(|m| (m.service.name().to_owned(), m.name.to_owned(), m.call_type.label()))
             .collect();
         assert_eq!(table, described);
-        assert_eq!(table.len(), 49);
+        assert_eq!(table.len(), 56);
     }
 }

@@ -21,6 +21,7 @@ mod apply;
 mod compaction;
 mod compaction_hashes;
 mod compare;
+mod controls;
 mod counters;
 mod digest;
 mod error;

@@ -5,8 +5,17 @@ use crate::engine::Space;
 /// The state machine version that this release implements. A batch or command that requires a
 /// higher version stops the member. Raise it whenever a command or membership entry produces a
 /// different state than in the previous release. Version 2: a membership may contain voters that
-/// have no vote yet.
-pub const STATE_MACHINE_VERSION: u32 = 2;
+/// have no vote yet. Version 3: see [`CONTROLS_VERSION`].
+pub const STATE_MACHINE_VERSION: u32 = 3;
+
+/// The state machine version that has client limits, prefix quotas and repairs.
+pub const CONTROLS_VERSION: u32 = 3;
+
+/// The maximum number of client limits, and of prefix quotas.
+pub(crate) const CONTROLS_MAX: usize = 256;
+
+/// The maximum number of keys that a new quota may cover. Writes wait while they are measured.
+pub(crate) const QUOTA_KEYS_MAX: usize = 1_000_000;
 
 /// The state machine version that every new store starts with, including in later releases. A
 /// member that replays the log from its first entry must reach the same state as the original

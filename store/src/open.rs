@@ -14,6 +14,7 @@ use proto::authpb::{Role, User};
 use proto::log::MemberAttributes;
 use serde::de::DeserializeOwned;
 
+use crate::controls::Controls;
 use crate::engine::{Checkpoint, Direction, Engine, Space};
 use crate::error::StorageError;
 use crate::format::codec;
@@ -85,10 +86,16 @@ pub(crate) fn load(engine: Arc<dyn Engine>, verifies_values: bool) -> Result<Roo
         Ok(())
     })?;
     read_users(&mut root)?;
+    root.controls = Controls::read(&*engine)?;
     root.is_summarized |= read_record(&*engine, SUMMARIES_NAME)? == Some(root.summaries_record());
     if root.is_summarized && verifies_values {
         let expected = HistorySource::Rows.checksum(&*engine)?;
         root.is_summarized = HistorySource::Summaries.checksum(&*engine)? == expected;
+        // An earlier release may have removed rows in a compaction that it did not finish.
+        if !root.is_summarized && root.finished == root.compacted {
+            let problem = "the history differs from its summaries";
+            root.record_damage(&StorageError::Damaged(problem.to_owned()));
+        }
     }
     read_history(&mut root)?;
     Ok(root)

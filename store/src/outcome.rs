@@ -61,6 +61,8 @@ pub enum Response {
     MemberAttributes,
     /// A downgrade was started or cleared.
     Downgrade,
+    /// A limit, a quota or the record of a repair was changed.
+    Controls,
     /// The state machine version was raised, or was already at least as high.
     StateMachineVersion,
     /// A user, a role or the authentication setting was changed, or a token was issued.

@@ -45,6 +45,15 @@ impl<'t> TxnPlan<'t> {
         Ok(Self { succeeded, comparisons, operations, nested })
     }
 
+    /// Returns the puts of the selected branches.
+    pub(crate) fn puts(&self) -> Vec<&'t PutRequest> {
+        let own = self.operations.iter().filter_map(|operation| match &operation.request {
+            Some(Request::RequestPut(put)) => Some(put),
+            _ => None,
+        });
+        own.chain(self.nested.iter().flat_map(Self::puts)).collect()
+    }
+
     /// Validates the operations of the selected branches in order, and returns the first error.
     pub(crate) fn check(&self, view: &View<'_>) -> Result<(), EtcdError> {
         let mut nested = self.nested.iter();

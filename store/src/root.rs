@@ -14,6 +14,7 @@ use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::auth::AuthState;
 use crate::compaction_hashes::CompactionHashes;
+use crate::controls::Controls;
 use crate::counters::Counters;
 use crate::engine::Engine;
 use crate::error::StorageError;
@@ -81,6 +82,7 @@ pub(crate) struct Root {
     pub(crate) recent_rows: Arc<RecentRows>,
     pub(crate) state_machine_version: u32,
     pub(crate) auth: AuthState,
+    pub(crate) controls: Controls,
 }
 
 impl Root {
@@ -108,6 +110,7 @@ impl Root {
             hashes: Arc::default(),
             state_machine_version: FIRST_STATE_MACHINE_VERSION,
             auth: AuthState::default(),
+            controls: Controls::default(),
         }
     }
 

@@ -13,6 +13,7 @@ use crate::engine::Space;
 use crate::error::StorageError;
 use crate::fetch;
 use crate::format::layout::put_name;
+use crate::format::summary::{RowSummary, summary_name};
 use crate::index::{At, KeyState};
 use crate::root::Root;
 use crate::types::{Revision, RowRevision};
@@ -105,6 +106,17 @@ impl<'a> View<'a> {
         }
         let found = fetch::rows(&*self.root.engine, wanted)?;
         found.into_iter().zip(wanted).map(|(row, at)| row.ok_or(ViewError::Missing(*at))).collect()
+    }
+
+    /// Returns the length of the key and the value of a put, if possible without reading the value.
+    pub(crate) fn content_bytes(&self, at: RowRevision) -> Result<u64, ViewError> {
+        if self.root.is_summarized
+            && let Some(summary) =
+                self.root.engine.get(Space::Meta, &summary_name(&put_name(at)))?
+        {
+            return Ok(RowSummary::decode(&summary)?.content_bytes());
+        }
+        Ok(RowSummary::of(&self.row(at)?)?.content_bytes())
     }
 
     fn pending_row(&self, at: RowRevision) -> Option<Bytes> {

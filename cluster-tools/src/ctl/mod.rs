@@ -1,14 +1,17 @@
 //! `engram ctl`: all commands of etcdctl with clearer output, and additional commands for
 //! operators.
 //!
-//! Invariants: it uses only the public etcd API (and HTTP for metrics), so it also works with etcd;
+//! Invariants: apart from `limit`, `repair` and `top --by`, it uses only the public etcd API (and
+//! HTTP for metrics), so it also works with etcd;
 //! `-o simple`, `json`, `fields` and `protobuf` match etcdctl's output; an etcdctl command line has
 //! the same meaning here.
 //!
 //! Must not know: the server's internals.
 
+mod admin;
 mod auth;
 mod check;
+mod console;
 mod context;
 mod doctor;
 mod domain;
@@ -17,6 +20,7 @@ mod flags;
 mod global;
 mod kv;
 mod lease;
+mod limit;
 mod ls;
 mod maintenance;
 mod member;
@@ -28,6 +32,7 @@ mod prompt;
 mod quoting;
 mod range;
 mod reference;
+mod repair;
 mod session;
 mod show;
 mod top;
@@ -44,10 +49,21 @@ use clap::{ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcomma
 use crate::{CalledAs, ToolError};
 use global::Global;
 
+pub use console::{SendToMember, ServeConsole};
+pub use doctor::examine;
 pub use domain::FindServers;
 pub use reference::page as reference_page;
 
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The functions that `ctl` needs from the rest of the program.
+#[derive(Clone, Copy)]
+pub struct CtlHelpers {
+    /// Looks up SRV records.
+    pub find_servers: FindServers,
+    /// Serves the web console.
+    pub serve_console: ServeConsole,
+}
 
 /// Work with a running cluster: all etcdctl commands, plus contexts, key browsing, a live console,
 /// safe member replacement and diagnostics.
@@ -110,12 +126,21 @@ enum CtlCommand {
     Member(member::MemberVerb),
     /// Query the status, health or hash of each endpoint.
     Endpoint(endpoint::EndpointOptions),
-    /// Monitor the members live: leader, request rates, latencies, lag, sizes and alarms.
+    /// Monitor the members live: leader, request rates, latencies, lag, sizes and alarms. With
+    /// --by, show which clients and keys cause the load.
     Top(top::Top),
     /// Check the cluster for problems, and print a verdict, evidence and next step for each check.
     ///
     /// Exits with 0 if the cluster is healthy, 1 on warnings, and 2 on urgent problems.
     Doctor(doctor::Doctor),
+    /// Serve the web console on this machine, with this command's certificates and user.
+    Console(console::ConsoleOptions),
+    /// Limit or block clients, and set quotas for prefixes.
+    #[command(subcommand)]
+    Limit(limit::LimitVerb),
+    /// Show the latest automatic repair, or allow repairs again after a failure.
+    #[command(subcommand)]
+    Repair(repair::RepairVerb),
     /// List and clear alarms.
     #[command(subcommand)]
     Alarm(maintenance::Alarm),
@@ -141,7 +166,8 @@ enum CtlCommand {
     #[command(subcommand)]
     User(auth::User),
     /// Manage roles.
-    #[command(subcommand)]
+    // The aliases `r` and `con` keep these abbreviations working beside `repair` and `console`.
+    #[command(subcommand, alias = "r")]
     Role(auth::Role),
     /// Test a cluster's performance with etcdctl's workloads.
     #[command(subcommand)]
@@ -155,6 +181,7 @@ enum CtlCommand {
     /// Save endpoints and certificates as named contexts.
     #[command(
         subcommand,
+        alias = "con",
         after_help = "Example:\n  engram ctl context set prod --endpoints https://a:2379,https://b:2379 --cacert ca.pem\n  engram ctl context use prod"
     )]
     Context(context::ContextVerb),
@@ -182,7 +209,7 @@ pub fn command() -> clap::Command {
 pub fn run(
     arguments: impl IntoIterator<Item = OsString>,
     invoked_as: CalledAs,
-    find_servers: FindServers,
+    helpers: CtlHelpers,
 ) -> ExitCode {
     let arguments = merge_endpoint_flags(normalize_boolean_flags(arguments.into_iter().collect()));
     let argv = std::iter::once(OsString::from("engram ctl")).chain(arguments);
@@ -190,7 +217,7 @@ pub fn run(
         .try_get_matches_from(argv)
         .and_then(|matches| Ctl::from_arg_matches(&matches));
     match parsed {
-        Ok(ctl) => execute(ctl, invoked_as, find_servers),
+        Ok(ctl) => execute(ctl, invoked_as, helpers),
         Err(error) => report_parse_error(&error),
     }
 }
@@ -215,7 +242,7 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     crate::finish(Err(ToolError::Usage(text.to_owned())))
 }
 
-fn execute(ctl: Ctl, invoked_as: CalledAs, find_servers: FindServers) -> ExitCode {
+fn execute(ctl: Ctl, invoked_as: CalledAs, helpers: CtlHelpers) -> ExitCode {
     let Ctl { flags, verb } = ctl;
     match verb {
         CtlCommand::Context(verb) => {
@@ -229,8 +256,9 @@ fn execute(ctl: Ctl, invoked_as: CalledAs, find_servers: FindServers) -> ExitCod
             match flags.resolve(invoked_as) {
                 Ok(global) => crate::block_on(1, async {
                     dispatch(
-                        global.with_endpoints_if_any(domain.endpoints(find_servers).await?),
+                        global.with_endpoints_if_any(domain.endpoints(helpers.find_servers).await?),
                         verb,
+                        helpers,
                     )
                     .await
                 }),
@@ -240,12 +268,15 @@ fn execute(ctl: Ctl, invoked_as: CalledAs, find_servers: FindServers) -> ExitCod
     }
 }
 
-async fn dispatch(global: Global, verb: CtlCommand) -> Result<(), ToolError> {
+async fn dispatch(global: Global, verb: CtlCommand, helpers: CtlHelpers) -> Result<(), ToolError> {
     let global = &global;
     match verb {
         CtlCommand::Get(get) => kv::get(global, get).await,
         CtlCommand::Put(put) => kv::put(global, put).await,
         CtlCommand::Del(del) => kv::del(global, del).await,
+        CtlCommand::Console(console) => console::run(global, console, helpers.serve_console).await,
+        CtlCommand::Limit(verb) => limit::run(global, verb).await,
+        CtlCommand::Repair(verb) => repair::run(global, verb).await,
         CtlCommand::Ls(ls) => ls::run(global, ls).await,
         CtlCommand::Txn(txn) => txn::run(global, txn).await,
         CtlCommand::Compaction(options) => kv::compaction(global, options).await,

@@ -27,6 +27,7 @@ pub(crate) struct ServerContext {
     pub(crate) member: OnceLock<Arc<Member>>,
     /// The storage of the API server, once that has started.
     pub(crate) encrypted_storage: OnceLock<EncryptedStorage>,
+    pub(crate) repair: watch::Sender<server::RepairProgress>,
     pub(crate) stage: watch::Sender<StartStage>,
     /// The manifests that are not applied, each with its file and the cause.
     pub(crate) manifest_problems: watch::Sender<Vec<String>>,

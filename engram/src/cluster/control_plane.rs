@@ -113,6 +113,7 @@ async fn start_apiserver(
 ) -> Result<Server> {
     let ApiServerSetup { mut options, store, component } = setup;
     crate::component::process::publish(component.flags);
+    member.report_api_server(Arc::clone(&options.usage));
     let service = serve::in_process(server::client_service(member).as_user(ROOT));
     let local = Arc::new(EtcdStorage::in_process(service, EtcdOptions::default()));
     let storage = store.connect(&mut options, Some(local)).await?;

@@ -18,7 +18,7 @@ use crate::node::ranges::RangeList;
 use crate::node::{HostFlags, NodeHost};
 
 /// The flags that a user cannot pass to a part, in addition to those that the server sets.
-const FORBIDDEN: [&str; 14] = [
+const FORBIDDEN: [&str; 15] = [
     "client-cert-allowed-hostname",
     "config-file",
     "discovery-endpoints",
@@ -32,6 +32,7 @@ const FORBIDDEN: [&str; 14] = [
     "peer-cert-allowed-cn",
     "peer-cert-allowed-hostname",
     "sim-nodes",
+    "spare",
     "wal-dir",
 ];
 /// The flag whose values are added to the default instead of replacing it.
@@ -100,6 +101,7 @@ fn read_store(local: &LocalServer, given: &[String]) -> Result<Resolution> {
     ]);
     // Concurrent and abandoned joins each have a learner.
     let mut defaults = vec!["--max-learners=64"];
+    defaults.extend(["--auto-repair=true", "--slow-disk-threshold=250ms"]);
     let gives = |prefix: &str| given.iter().any(|flag| name_of(flag).starts_with(prefix));
     // With Kubernetes, the API servers compact the history.
     if cluster.store_only && !gives("auto-compaction-") {

@@ -3,6 +3,7 @@
 //! Order of the start: management service → member → its vote → authentication → the store's client
 //! port → Kubernetes. The store is therefore never open without authentication.
 
+use std::os::unix::process::CommandExt as _;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -11,9 +12,9 @@ use apiserver::rest::Connections;
 use futures::FutureExt as _;
 use proto::peer::ask_leader_request::Request as LeaderRequest;
 use proto::{authpb, etcdserverpb as pb};
-use server::Member;
 use server::config::Resolution;
 use server::tls::Tls;
+use server::{Member, RepairProgress};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -31,6 +32,7 @@ use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
 use crate::node::{HostFlags, stop_leftover_pods};
+use crate::server::repair::{RepairGranted, load_contacts, own_program};
 use crate::server::wiring::{MemberProcess, Sidecar};
 use crate::system::file_limit;
 use crate::{help, logging};
@@ -53,6 +55,7 @@ impl std::fmt::Display for NeedsOperator {
 /// Rejects the start of a server that is no member, unless it creates the cluster.
 pub(crate) fn check_phase(local: &LocalServer) -> Result<()> {
     let (name, folder) = (&local.state.server.name, &local.folder);
+    let can_repair = load_contacts(&folder.0).is_some_and(|contacts| !contacts.peers.is_empty());
     bail!(NeedsOperator(match (local.state.phase, folder.has_member()) {
         (ServerPhase::Removed, _) => format!(
             "the server {name:?} was removed from its cluster; `engram cluster join` adds it again"
@@ -60,6 +63,7 @@ pub(crate) fn check_phase(local: &LocalServer) -> Result<()> {
         (ServerPhase::Creating, _) | (_, true) => return Ok(()),
         (ServerPhase::Joining, false) =>
             "the join has not finished: repeat that command".to_owned(),
+        (ServerPhase::Member, false) if can_repair => return Ok(()),
         (ServerPhase::Member, false) => format!(
             "the store's data is missing from {folder}: join with --replace {name}, or \
              restore a backup"
@@ -88,6 +92,7 @@ pub(crate) async fn run(
         member: OnceLock::new(),
         encrypted_storage: OnceLock::new(),
         manifest_problems: watch::Sender::default(),
+        repair: watch::Sender::default(),
         stage: watch::Sender::new(StartStage::Starting),
         shutdown: CancellationToken::new(),
         failures,
@@ -113,10 +118,35 @@ pub(crate) async fn run(
         failures: Some(failed),
         connections_reserved: limit,
         accepts_restart: true,
+        contacts_folder: Some(context.local.folder.0.clone()),
+        repair_progress: context.repair.clone(),
         ..MemberProcess::default()
     };
-    let mut result = tokio::task::spawn_blocking(move || process.run(config)).await?;
-    if context.member.get().is_some_and(|it| it.consensus().removed().now_or_never().is_some()) {
+    let result = tokio::task::spawn_blocking(move || process.run(config)).await?;
+    finish(&context, node, result).await
+}
+
+/// Restarts the process for a repair, or decides whether a restart by the service manager can help.
+async fn finish(
+    context: &ServerContext,
+    node: Option<HostFlags>,
+    mut result: Result<()>,
+) -> Result<()> {
+    if result.as_ref().is_err_and(anyhow::Error::is::<RepairGranted>) {
+        let folder = &context.local.folder.0;
+        let error = own_program().args(["cluster", "run", "--data-dir"]).arg(folder).exec();
+        return Err(error).context("cannot restart");
+    }
+    if let (Err(_), RepairProgress::Denied(cause)) = (&result, &*context.repair.borrow()) {
+        result = Err(anyhow!(NeedsOperator(format!(
+            "the store's data is damaged or lost, and is not repaired because {cause}; `engram \
+             cluster join` adds this server again"
+        ))));
+    }
+    // A damaged member may have been removed for its repair, which the next start continues.
+    let sound =
+        context.member.get().filter(|it| !it.config().upkeep.auto_repair || it.damage().is_none());
+    if sound.is_some_and(|it| it.consensus().removed().now_or_never().is_some()) {
         result = check_phase(&save_phase(&context.local.folder, ServerPhase::Removed)?);
     }
     if result.as_ref().err().is_none_or(anyhow::Error::is::<NeedsOperator>) {
@@ -137,7 +167,11 @@ fn start_tasks(context: &Arc<ServerContext>) {
 async fn report_waiting(context: Arc<ServerContext>) -> Result<()> {
     let ready = context.wait_for(StartStage::StoreReady);
     if tokio::time::timeout(PROGRESS_INTERVAL, ready).await.is_err() {
-        help::print_error("waiting for a quorum and its data: see `engram cluster status`");
+        let awaited = match *context.repair.borrow() {
+            RepairProgress::Waiting(_) => "a repair",
+            _ => "a quorum and its data",
+        };
+        help::print_error(&format!("waiting for {awaited}: see `engram cluster status`"));
     }
     Ok(())
 }

@@ -91,7 +91,7 @@ async fn wait_until_ready(
         let storage = move || -> Result<Arc<dyn Storage>> {
             Ok(Arc::new(EtcdStorage::remote(&endpoints, EtcdOptions::default())?))
         };
-        match Kubernetes::start(options, storage).await {
+        match Kubernetes::start(options, options.apiserver(), storage).await {
             Ok(started) => {
                 let info = ready_text::Kubernetes::Served(started.ready_info(options));
                 *kubernetes = Some(started);

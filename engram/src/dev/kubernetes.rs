@@ -61,6 +61,7 @@ impl Kubernetes {
     /// must be usable from any runtime.
     pub(crate) async fn start(
         options: &Options,
+        apiserver: serve::Options,
         storage: impl FnOnce() -> Result<Arc<dyn Storage>> + Send + 'static,
     ) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -70,7 +71,7 @@ impl Kubernetes {
             .build()
             .context("cannot start the threads of Kubernetes")?;
         let options = options.clone();
-        let starting = runtime.spawn(async move { start(&options, storage).await });
+        let starting = runtime.spawn(async move { start(&options, apiserver, storage).await });
         let threads = NestedRuntime(Some(runtime));
         let (server, shutdown, controllers) =
             starting.await.context("Kubernetes panicked during startup")??;
@@ -120,13 +121,14 @@ impl Kubernetes {
 
 async fn start(
     options: &Options,
+    apiserver: serve::Options,
     storage: impl FnOnce() -> Result<Arc<dyn Storage>>,
 ) -> Result<(Server, CancellationToken, JoinHandle<()>)> {
     let began = Instant::now();
     crate::component::process::publish([].into());
     let health = controller_runtime::health::Health::default();
     let more_checks = Health::new(vec![Arc::new(ControllersCheck(health.clone()))]);
-    let apiserver = serve::Options { more_checks, ..options.apiserver() };
+    let apiserver = serve::Options { more_checks, ..apiserver };
     let cert_dir = apiserver.cert_dir.clone();
     let server = serve::serve(apiserver, storage()?).await?;
     let kubeconfig = server.controllers().context("the controllers have no certificate")?.text();

@@ -132,7 +132,9 @@ impl DevSidecar {
         let storage = move || -> Result<Arc<dyn Storage>> {
             Ok(Arc::new(EtcdStorage::in_process(service, EtcdOptions::default())))
         };
-        match Kubernetes::start(&self.options, storage).await {
+        let apiserver = self.options.apiserver();
+        member.report_api_server(Arc::clone(&apiserver.usage));
+        match Kubernetes::start(&self.options, apiserver, storage).await {
             Ok(kubernetes) => {
                 let info = kubernetes.ready_info(&self.options);
                 self.kubernetes = Some(kubernetes);

@@ -61,6 +61,26 @@ pub(crate) fn start_rotated(
     Ok(())
 }
 
+/// Opens the store's audit log. It is rotated at 100 MiB, and ten compressed files are kept.
+pub(crate) fn open_audit_log(path: &std::path::Path) -> Result<Box<dyn std::io::Write + Send>> {
+    if matches!(path.to_str(), Some("-" | "stdout")) {
+        return Ok(Box::new(io::stdout()));
+    }
+    let rotation = LogRotation {
+        bytes_max: 100 << 20,
+        age_days_max: 0,
+        files_max: 10,
+        local_time: false,
+        compress: true,
+    };
+    // A link, a pipe or a device cannot be rotated.
+    let is_file = path.symlink_metadata().map_or(true, |metadata| metadata.is_file());
+    let file = file::LogFile::open(path, is_file.then_some(rotation));
+    Ok(Box::new(
+        file.with_context(|| format!("cannot open {} (--audit-log-path)", path.display()))?,
+    ))
+}
+
 fn writer(outputs: &[String], rotation: Option<LogRotation>) -> Result<BoxMakeWriter> {
     let mut all: Option<BoxMakeWriter> = None;
     for output in outputs {

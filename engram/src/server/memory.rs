@@ -53,13 +53,14 @@ impl MemoryBudget {
         options
     }
 
-    /// Returns the tuning for this value of `--watch-total-buffer-bytes`. Only its default shrinks.
-    pub(super) fn tuning(self, watch_buffer_bytes: usize) -> Tuning {
+    /// Returns the tuning for this budget. A given `--watch-total-buffer-bytes` does not shrink.
+    pub(super) fn tuning(self, is_watch_buffer_given: bool) -> Tuning {
         let mut tuning = Tuning::default();
         tuning.log_limits.cached_bytes_max /= self.cache_divisor.div_ceil(2);
         tuning.log_limits.unsynced_bytes_max /= self.buffer_divisor;
-        if watch_buffer_bytes == WATCH_BUFFER_BYTES_DEFAULT {
-            tuning.watch_limits.hub_queue_bytes_max = watch_buffer_bytes / self.buffer_divisor;
+        if !is_watch_buffer_given {
+            tuning.watch_limits.hub_queue_bytes_max =
+                WATCH_BUFFER_BYTES_DEFAULT / self.buffer_divisor;
         }
         tuning
     }
@@ -105,7 +106,7 @@ mod tests {
     fn caches_and_buffers_shrink_with_the_memory_limit() {
         let cache = |limit| MemoryBudget::new(limit, false).rocks_options().block_cache_bytes >> 20;
         assert_eq!([None, Some(u64::MAX), Some(512 << 20), Some(0)].map(cache), [64, 64, 16, 8]);
-        let tuning = MemoryBudget::new(Some(512 << 20), false).tuning(512 << 20);
+        let tuning = MemoryBudget::new(Some(512 << 20), false).tuning(false);
         assert_eq!(tuning.watch_limits.hub_queue_bytes_max, 128 << 20);
     }
 }

@@ -6,6 +6,7 @@ mod founding;
 mod lifecycle_log;
 mod memory;
 mod peers;
+pub(crate) mod repair;
 pub(crate) mod store_access;
 mod take_over;
 pub(crate) mod wiring;
@@ -106,6 +107,10 @@ fn start(resolved: Resolution, has_parent: bool) -> ExitCode {
     let process = wiring::MemberProcess { has_parent, ..Default::default() };
     match process.run(config) {
         Ok(()) => ExitCode::SUCCESS,
+        Err(error) if error.is::<repair::RepairGranted>() => {
+            help::print_error(&format!("cannot restart: {}", repair::RepairGranted::restart()));
+            ExitCode::FAILURE
+        }
         Err(error) => {
             if !logs_to_terminal {
                 tracing::error!(error = format!("{error:#}"), "the member stopped");

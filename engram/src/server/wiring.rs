@@ -10,10 +10,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use futures::FutureExt as _;
+use futures::future::OptionFuture;
 use server::clock::SystemClock;
 use server::config::{Endpoint, ServerConfig, SocketOptions};
 use server::tls::{Tls, TlsSide};
-use server::{ClientThreads, Listener, Member, MemberParts, ReservedAddress, VolumeSpace};
+use server::{
+    ClientThreads, Listener, Member, MemberParts, ReservedAddress, SelfRepair, VolumeSpace,
+};
 use store::StorageError;
 use store::engine::{Engine, Engines as _};
 use tokio::sync::mpsc;
@@ -22,9 +26,10 @@ use tokio::task::JoinSet;
 use super::data_dir::DataDir;
 use super::memory::MemoryBudget;
 use super::peers::Peers;
+use super::repair::{self, RepairGranted};
 use super::store_access::OwnerFilter;
 use super::{founding, lifecycle_log, take_over};
-use crate::system::signals::ShutdownSignals;
+use crate::system::signals::{ShutdownSignals, mark_restarting};
 use crate::system::{file_limit, notify};
 
 /// A component that runs alongside a member. It starts once the member serves clients, and stops
@@ -58,6 +63,9 @@ pub(crate) struct MemberProcess {
     pub(crate) connections_reserved: usize,
     /// Whether SIGQUIT stops the process cleanly, for a restart.
     pub(crate) accepts_restart: bool,
+    /// A folder for the repair contacts that outlasts the data directory, if there is one.
+    pub(crate) contacts_folder: Option<PathBuf>,
+    pub(crate) repair_progress: tokio::sync::watch::Sender<server::RepairProgress>,
 }
 
 /// The number of threads for a member's own tasks and for metrics. Clients, consensus, the log and
@@ -66,6 +74,7 @@ const MEMBER_THREADS: usize = 2;
 /// The error for a member that was removed from its cluster. Compat: this is etcd's message, which
 /// operators search for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
+const REPAIRING: &str = "the leader has granted a repair";
 const CONSENSUS_STOPPED: &str = "consensus stopped unexpectedly";
 const FULL_DISK_ADVICE: &str = "enlarge the volume or free 64 MiB on it, and start the member \
     again; do not delete files in the data directory";
@@ -111,26 +120,94 @@ impl MemberProcess {
         };
         let data_dir = DataDir::open(&config.data_dir)?;
         let tls = load_tls(&config)?;
-        let mut ports = Ports::reserve(&config, tls)?;
+        let ports = Ports::reserve(&config, tls)?;
         lifecycle_log::log_starting(&config, &data_dir);
         let settled = signals
             .run_until_signal(founding::resolve_initial_cluster(&mut config, &data_dir))
             .await?;
         let Some(()) = settled else { return Ok(()) };
         let budget = MemoryBudget::detect(self.sidecar.is_some());
-        let member = start(&config, &data_dir, &ports.tls, budget).await?;
+        let folder = self.contacts_folder.as_ref().unwrap_or(&config.data_dir);
+        let Some(repair) = repair::prepare(
+            &config,
+            folder,
+            transport(&config, &ports.tls),
+            self.repair_progress.clone(),
+        ) else {
+            let member = start(&config, &data_dir, &ports.tls, budget).await?;
+            return self.run_member(&member, ports, None, &mut signals, began).await.map(drop);
+        };
+        if self.wait_for_repair(&mut signals, repair.before_start()).await?.is_none() {
+            return Ok(());
+        }
+        let (is_granted, result) = match start(&config, &data_dir, &ports.tls, budget).await {
+            Ok(member) => {
+                let ended =
+                    self.run_member(&member, ports, Some(&repair), &mut signals, began).await;
+                let is_removed = member.consensus().removed().now_or_never().is_some();
+                if !is_removed
+                    && !matches!(ended, Ok(REPAIRING))
+                    && member.consensus().data_loss().is_none()
+                {
+                    return ended.map(drop);
+                }
+                (
+                    self.wait_for_repair(&mut signals, repair.after_stop(&member)).await?,
+                    ended.map(drop),
+                )
+            }
+            Err(error) => {
+                let Some(cause) = error.downcast_ref() else { return Err(error) };
+                (
+                    self.wait_for_repair(&mut signals, repair.after_failed_start(cause)).await?,
+                    Err(error),
+                )
+            }
+        };
+        if is_granted == Some(true) { Err(anyhow!(RepairGranted)) } else { result }
+    }
+
+    /// Waits for a step of a repair. Returns `None` if a signal arrives first.
+    async fn wait_for_repair<T>(
+        &mut self,
+        signals: &mut ShutdownSignals,
+        step: impl Future<Output = std::io::Result<T>>,
+    ) -> Result<Option<T>> {
+        tokio::select! {
+            result = step => result.map(Some).context("cannot repair the member"),
+            _ = signals.next() => Ok(None),
+            Some(error) = async { self.failures.as_mut()?.recv().await } => Err(error),
+        }
+    }
+
+    /// Serves peers and clients, stops the member, and returns the reason for that.
+    async fn run_member(
+        &mut self,
+        member: &Arc<Member>,
+        mut ports: Ports,
+        repair: Option<&SelfRepair>,
+        signals: &mut ShutdownSignals,
+        began: Instant,
+    ) -> Result<&'static str> {
         if let Some(sidecar) = &mut self.sidecar {
-            sidecar.attach(&member);
+            sidecar.attach(member);
         }
         let peer_ports = std::mem::take(&mut ports.peers);
-        let peers = Peers::serve(&member, peer_ports, ports.tls.peers.as_ref())?;
+        let peers = Peers::serve(member, peer_ports, ports.tls.peers.as_ref())?;
         let threads = ClientThreads::start().context("cannot start the clients' threads")?;
         let mut listeners = JoinSet::new();
         let failures = self.failures.take();
         let result = tokio::select! {
-            end = self.serve(&member, ports, &threads, &mut listeners, &mut signals, began) => end,
+            end = self.serve(member, ports, &threads, &mut listeners, signals, began) => end,
             Some(error) = async { failures?.recv().await } => Err(error),
+            Some(()) = OptionFuture::from(repair.map(|it| it.watch(member))) => Ok(REPAIRING),
         };
+        if repair.is_some()
+            && member.damage().is_some()
+            && matches!(result, Ok(REPAIRING | REMOVED) | Err(_))
+        {
+            mark_restarting();
+        }
         match &result {
             Ok(reason) => {
                 tracing::info!(signal = reason, "received signal; shutting down");
@@ -151,7 +228,7 @@ impl MemberProcess {
         while listeners.join_next().await.is_some() {}
         peers.stop().await;
         lifecycle_log::log_closed(member.config());
-        result.map(drop)
+        result
     }
 
     /// Starts the listeners one after the other, then waits for a reason to shut down and returns
@@ -238,26 +315,26 @@ async fn start(
     tls: &Tls,
     budget: MemoryBudget,
 ) -> Result<Arc<Member>> {
+    let audit_log =
+        config.audit_log_path.as_deref().map(crate::logging::open_audit_log).transpose()?;
     let options = budget.rocks_options();
     let log_dir = config.wal_dir.clone().unwrap_or_else(|| data_dir.log());
     let parts = MemberParts {
         engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
         log_files: log_files(log_dir)?,
         snapshot_dir: data_dir.reset_snapshots_dir()?,
-        transport: Arc::new(
-            raft_transport::TonicTransport::with_dialer(raft_transport::PeerDialer {
-                tls: tls.peers.clone().map(|side| Arc::new(move || side.dialling()) as Arc<_>),
-                source: config.peer_local_address(),
-            })
-            .following_certificates(config.tls.rechecks_connections),
-        ),
+        transport: transport(config, tls),
         runtime: raft::RuntimeChoice::Dedicated,
         clock: SystemClock::shared(),
         seed: rand::random(),
-        tuning: budget.tuning(config.limits.watch_total_buffer_bytes),
+        tuning: budget.tuning(config.given.get("watch-total-buffer-bytes").is_some()),
         publisher_wrapper: None,
     };
     let member = Member::start(config.clone(), parts).await.context("cannot start the member")?;
+    server::enable_overview(&member, cluster_tools::ctl::examine);
+    if let Some(file) = audit_log {
+        member.start_audit_log(file);
+    }
     member.monitor_certificates(tls.clone());
     for (name, path) in [("data", Some(data_dir.state())), ("wal", config.wal_dir.clone())] {
         if let Some(path) = path {
@@ -267,7 +344,15 @@ async fn start(
     Ok(member)
 }
 
-fn measure_volume(path: &Path) -> std::io::Result<VolumeSpace> {
+fn transport(config: &ServerConfig, tls: &Tls) -> Arc<dyn raft::Transport> {
+    let transport = raft_transport::TonicTransport::with_dialer(raft_transport::PeerDialer {
+        tls: tls.peers.clone().map(|side| Arc::new(move || side.dialling()) as Arc<_>),
+        source: config.peer_local_address(),
+    });
+    Arc::new(transport.following_certificates(config.tls.rechecks_connections))
+}
+
+pub(super) fn measure_volume(path: &Path) -> std::io::Result<VolumeSpace> {
     let volume = rustix::fs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
     Ok(VolumeSpace { size_bytes: bytes(volume.f_blocks), available_bytes: bytes(volume.f_bavail) })
@@ -363,8 +448,10 @@ async fn wait_for_shutdown_reason(
             Err(consensus_stopped_error(failure.unwrap_or_else(|| "see the log".to_owned())))
         }
         () = member.consensus().removed() => {
+            if !member.config().upkeep.auto_repair || member.damage().is_none() {
             tracing::warn!(error = REMOVED, "server error");
             tracing::warn!("data-dir used by this member must be removed");
+            }
             Ok(REMOVED)
         }
     }

@@ -13,6 +13,15 @@ pub fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     vec![0]
 }
 
+/// Returns the start of a key up to the slash after `count` segments, or up to its last slash if it
+/// has fewer. A leading slash does not end a segment. The result is empty if there is no slash.
+#[must_use]
+pub fn first_segments(key: &[u8], count: usize) -> &[u8] {
+    let slashes = key.iter().enumerate().filter(|(_, byte)| **byte == b'/');
+    let last = slashes.take(count + usize::from(key.starts_with(b"/"))).last();
+    &key[..last.map_or(0, |(at, _)| at + 1)]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,6 +5,7 @@
 //!   [`v3electionpb`], [`membershippb`]), generated from Engram's own `.proto` files;
 //! - [`spliced`]: wire-identical forms of frequent responses, with pre-encoded key-values;
 //! - [`log`] and [`peer`]: the entries of the Raft log, and the messages between members;
+//! - [`admin`]: load, limits and repairs;
 //! - [`status`]: etcd's error table; [`metadata`]: the names of gRPC metadata.
 //!
 //! Invariants: field numbers and error messages are etcd's and never change; the log's messages are
@@ -90,4 +91,10 @@ pub mod log {
 #[allow(missing_docs, clippy::all)]
 pub mod peer {
     include!(concat!(env!("OUT_DIR"), "/engram.peer.rs"));
+}
+
+/// The messages of Engram's own service for operators.
+#[allow(missing_docs, clippy::all)]
+pub mod admin {
+    include!(concat!(env!("OUT_DIR"), "/engram.admin.rs"));
 }

@@ -72,6 +72,12 @@ const EXPECTED: &[(EtcdError, i32, &str)] = &[
     (Unhealthy, 14, "unhealthy cluster"),
     (Corrupt, 15, "corrupt cluster"),
     (InvalidAuthToken, 16, "invalid auth token"),
+    (PrefixQuotaExceeded, 8, "prefix quota exceeded"),
+    (RateLimitExceeded, 8, "rate limit exceeded"),
+    (ClientBlocked, 7, "client is blocked"),
+    (LimitNotFound, 5, "limit or quota not found"),
+    (TooManyLimits, 9, "at most 256 limits and 256 quotas are allowed"),
+    (PrefixTooLarge, 9, "a new quota cannot cover more than a million keys"),
 ];
 
 #[test]
@@ -88,8 +94,8 @@ fn error_table_and_expected_table_list_the_same_errors() {
     let expected: HashSet<EtcdError> = EXPECTED.iter().map(|row| row.0).collect();
     let all: HashSet<EtcdError> = EtcdError::ALL.iter().copied().collect();
     assert_eq!(expected, all);
-    assert_eq!(EXPECTED.len(), 63);
-    assert_eq!(EtcdError::ALL.len(), 63);
+    assert_eq!(EXPECTED.len(), 69);
+    assert_eq!(EtcdError::ALL.len(), 69);
 }
 
 #[test]

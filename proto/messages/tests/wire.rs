@@ -18,6 +18,7 @@ const FILES: &[&str] = &[
     "etcd/lock.proto",
     "etcd/maintenance.proto",
     "etcd/watch.proto",
+    "engram/admin.proto",
     "engram/log.proto",
     "engram/peer.proto",
 ];

@@ -19,6 +19,9 @@ pub mod gathered;
 /// The descriptors of etcd's services with everything they refer to: a `FileDescriptorSet`.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
+/// The descriptors of Engram's own service, which refer to [`DESCRIPTORS`].
+pub const ADMIN_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/admin.bin"));
+
 /// Includes the generated client and server code of one package in the same module.
 macro_rules! package {
     ($file:literal) => {
@@ -49,4 +52,10 @@ pub mod v3electionpb {
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod peer {
     package!("engram.peer.rs");
+}
+
+/// Engram's own service for operators.
+#[allow(missing_docs, unreachable_pub, clippy::all)]
+pub mod admin {
+    package!("engram.admin.rs");
 }

@@ -128,6 +128,12 @@ impl Digests {
         if everybody && one_position { Corruption::Undecided } else { Corruption::None }
     }
 
+    /// Returns whether the latest comparison with a peer was at `index` or later, and matched.
+    pub(crate) fn agrees(&self, member: MemberId, index: u64) -> bool {
+        let compared = self.kept.lock().compared.get(&member.0).copied();
+        compared.is_some_and(|it| it.differs_since.is_none() && it.at.index >= index)
+    }
+
     /// Returns this member's latest position and digest, for inclusion in peer messages.
     pub(crate) fn newest(&self) -> Option<peer::AppliedDigest> {
         let (log_id, digest) = *self.kept.lock().own.back()?;

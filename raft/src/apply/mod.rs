@@ -16,7 +16,7 @@ pub(crate) mod task;
 pub(crate) mod waiters;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use store::{AppliedState, CompactProgress, LogId, MemberId, ResponseMode, StorageError, Store};
 use tokio::sync::watch;
@@ -47,6 +47,10 @@ pub(crate) struct ApplyCounters {
     pub(crate) latency: ApplyLatency,
     /// When the entries that are being applied were handed to the apply task.
     pub(crate) waiting_since: parking_lot::Mutex<Option<tokio::time::Instant>>,
+    /// A compaction up to this revision runs at full speed.
+    pub(crate) hurried_revision: AtomicI64,
+    /// A compaction is slowed down only while the state is smaller than this.
+    pub(crate) paced_below_bytes: AtomicU64,
 }
 
 /// The owner of the store.
@@ -210,6 +214,14 @@ impl Applier {
         Ok(state)
     }
 
+    /// Returns whether the compaction must not rest, because its result or its space is needed.
+    fn must_hurry(&self) -> bool {
+        let (reader, counters) = (self.store.reader(), &self.counters);
+        self.is_compaction_urgent
+            || reader.compacted_revision().0 <= counters.hurried_revision.load(Ordering::Relaxed)
+            || reader.sizes().in_use_bytes >= counters.paced_below_bytes.load(Ordering::Relaxed)
+    }
+
     /// Runs one bounded step of physical compaction. Returns whether work remains.
     pub(crate) fn compact_step(&mut self) -> Result<bool, StorageError> {
         if self.compacting {
@@ -245,5 +257,49 @@ fn as_compaction(command: &proto::log::Command) -> Option<&proto::etcdserverpb::
     match &command.request {
         Some(proto::log::command::Request::Compaction(compaction)) => Some(compaction),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::etcdserverpb::{CompactionRequest, PutRequest};
+    use proto::log::{Batch, Command, command::Request};
+
+    use super::*;
+
+    struct NoPublisher;
+
+    impl Publisher for NoPublisher {
+        fn publish(&self, _: &store::AppliedBatch) {}
+
+        fn installed(&self, _: store::Revision) {}
+    }
+
+    #[test]
+    fn compaction_hurries_when_its_space_or_its_result_is_needed() {
+        let engine = Arc::new(store::engine::Memory::default());
+        let store = Store::open(engine, store::StoreOptions::default()).unwrap();
+        let mut applier = Applier::new(
+            store,
+            Waiters::default(),
+            Arc::new(NoPublisher),
+            Arc::default(),
+            Arc::default(),
+        );
+        applier.compact_step().unwrap();
+        let requests = [
+            Request::Put(PutRequest { key: "key".into(), ..Default::default() }),
+            Request::Compaction(CompactionRequest { revision: 2, physical: false }),
+        ];
+        let commands =
+            requests.map(|it| Command { request: Some(it), ..Default::default() }).into();
+        applier
+            .apply_batch(LogId { term: 1, index: 1 }, &Batch { commands, state_machine_version: 1 })
+            .unwrap();
+        for (bytes, revision, expected) in [(1 << 30, 1, false), (1, 1, true), (1 << 30, 2, true)] {
+            applier.counters.paced_below_bytes.store(bytes, Ordering::Relaxed);
+            applier.counters.hurried_revision.store(revision, Ordering::Relaxed);
+            assert_eq!(applier.must_hurry(), expected);
+        }
     }
 }

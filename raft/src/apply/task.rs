@@ -134,7 +134,7 @@ fn run(mut applier: Applier, jobs: &mpsc::Receiver<Job>, failed: &AtomicBool) {
     let mut pace = CompactionPace { rests_until: Instant::now(), idle_from: Instant::now() };
     loop {
         let job = match applier.compacting {
-            true if applier.is_compaction_urgent => jobs.recv_timeout(Duration::ZERO),
+            true if applier.must_hurry() => jobs.recv_timeout(Duration::ZERO),
             true => jobs.recv_timeout(pace.wait_from(Instant::now())),
             false => jobs.recv().map_err(Into::into),
         };

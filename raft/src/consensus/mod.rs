@@ -7,6 +7,7 @@
 
 pub(crate) mod election;
 pub(crate) mod forward;
+mod inquiry;
 mod install;
 pub(crate) mod membership;
 pub(crate) mod metrics;
@@ -14,7 +15,7 @@ mod peer_handler;
 pub(crate) mod read_index;
 pub(crate) mod retention;
 mod shutdown;
-pub(crate) mod verification;
+mod verification;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -113,7 +114,7 @@ pub(crate) struct Core {
     pub(crate) campaigned_at: parking_lot::Mutex<Option<Instant>>,
     pub(crate) transfers: crate::consensus::election::transfer::Transfers,
     pub(crate) links: Arc<crate::leadership::links::LeaderLinks>,
-    /// The reason why this member stopped itself.
+    /// The reason why this member stopped itself, which it does if its data was rolled back.
     pub(crate) fault: OnceLock<String>,
     pub(crate) next_id: AtomicU64,
     pub(crate) stopping: AtomicBool,

@@ -349,7 +349,11 @@ impl Handler {
         u64::try_from(connected.as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn handle_hello(&self, request: &peer::HelloRequest) -> peer::HelloResponse {
+    async fn handle_hello(&self, request: peer::HelloRequest) -> peer::HelloResponse {
+        let report = match (request.inquiry, self.core.leader_calls.get()) {
+            (Some(inquiry), Some(calls)) => calls.report(inquiry).await,
+            _ => None,
+        };
         let identity = self.core.identity.identity();
         let caller = request.header.as_ref().map_or(0, |header| header.from_member_id);
         let seen = self.core.identity.known_mark(MemberId(caller));
@@ -367,6 +371,7 @@ impl Handler {
             leads: self.core.leadership().is_leader,
             members_committed: self.core.is_membership_committed(),
             connected_ms: Some(self.connected_ms()),
+            report,
         }
     }
 }
@@ -498,6 +503,6 @@ impl PeerHandler for Handler {
     }
 
     fn hello(&self, request: peer::HelloRequest) -> PeerFuture<'_, peer::HelloResponse> {
-        async move { Ok(self.handle_hello(&request)) }.boxed()
+        async move { Ok(self.handle_hello(request).await) }.boxed()
     }
 }

@@ -67,6 +67,20 @@ impl Consensus {
     /// Keeps the log short while `is_low` is set. A lagging follower needs a snapshot sooner.
     pub fn set_disk_low(&self, is_low: bool) {
         self.core.is_disk_low.store(is_low, Ordering::Relaxed);
+        if is_low {
+            self.hurry_compaction();
+        }
+    }
+
+    /// Lets compactions yield to writes while the state is smaller than `bytes`.
+    pub fn pace_compactions_below(&self, bytes: u64) {
+        self.core.counters.paced_below_bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Lets the current compaction run at full speed.
+    pub fn hurry_compaction(&self) {
+        let revision = self.core.reader.compacted_revision().0;
+        self.core.counters.hurried_revision.store(revision, Ordering::Relaxed);
     }
 }
 

@@ -7,6 +7,7 @@
 //! Must not know: how a call arrives.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +15,7 @@ use parking_lot::Mutex;
 use proto::peer::{HelloResponse, PeerHeader};
 use store::MemberId;
 
-use super::{DataMark, Identity};
+use super::{DataMark, IDENTITY_FILE, Identity};
 use crate::errors::{PeerError, StartError};
 use crate::limits;
 use crate::log::LogFiles;
@@ -30,7 +31,7 @@ const KNOWN_PEER_BYTES: usize = 24;
 
 /// The data directories under which peers were seen, kept in a file.
 pub(crate) struct KnownPeers {
-    marks: BTreeMap<u64, DataMark>,
+    pub(crate) marks: BTreeMap<u64, DataMark>,
     files: Arc<dyn LogFiles>,
 }
 
@@ -97,6 +98,23 @@ impl LocalIdentity {
 
     pub(crate) fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    /// Checks that the next start could read the identity and the known peers.
+    pub(crate) fn verify_files(&self) -> io::Result<()> {
+        let files = self.files.lock();
+        let damaged = if files
+            .read_file(IDENTITY_FILE)?
+            .is_none_or(|it| Identity::decode(&it).is_err())
+        {
+            IDENTITY_FILE
+        } else if files.read_file(KNOWN_PEERS_FILE)?.is_some_and(|it| decode_marks(&it).is_none()) {
+            KNOWN_PEERS_FILE
+        } else {
+            return Ok(());
+        };
+        let text = format!("file {damaged:?} in {} is missing or damaged", files.describe());
+        Err(io::Error::new(io::ErrorKind::InvalidData, text))
     }
 
     /// Returns the data directory mark with which `member` was first seen.

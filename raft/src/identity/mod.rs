@@ -34,6 +34,12 @@ impl std::fmt::Display for ClusterId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DataMark(pub [u8; 16]);
 
+impl DataMark {
+    pub(crate) fn of_member(self, member: MemberId) -> proto::peer::KnownIdentity {
+        proto::peer::KnownIdentity { member_id: member.0, identity: self.0.to_vec().into() }
+    }
+}
+
 impl std::fmt::Display for DataMark {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:032x}", u128::from_be_bytes(self.0))

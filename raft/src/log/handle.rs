@@ -19,7 +19,7 @@ use super::entry::LogEntry;
 use super::error::LogError;
 use super::files::{LogFile, LogFiles};
 use super::format::{LogOwner, NUMBER_MAX, segment_name};
-use super::recover::{TornTail, read_entry, recover};
+use super::recover::{TornTail, read_entry, recover, verify_up_to};
 use super::state::{EntryLocation, LogPosition, LogState, RecordLocation};
 use super::wake::Wake;
 use super::writer::{LogWriter, PendingRecord};
@@ -290,6 +290,18 @@ impl<E: LogEntry> Log<E> {
             entries.push(entry);
         }
         Ok(entries)
+    }
+
+    /// Verifies the file of the last segment before number `before` that holds entries. Returns its
+    /// number, or `None` if there is no such segment.
+    pub fn verify_segment(&self, before: u64) -> io::Result<Option<u64>> {
+        let last = self.shared.front().state.locations().rfind(|it| it.segment < before);
+        let Some(last) = last else { return Ok(None) };
+        match verify_up_to(&*self.shared.files, last) {
+            // After a purge, the file may be gone or reused.
+            Err(error) if self.shared.front().state.locations().any(|it| it == last) => Err(error),
+            _ => Ok(Some(last.segment)),
+        }
     }
 
     fn is_at(&self, index: u64, location: RecordLocation) -> bool {

@@ -21,6 +21,7 @@ use super::format::{
     RECORD_HEADER_BYTES, Record, RecordKind, SegmentHeader, position_of, records, segment_name,
     segment_number,
 };
+use super::newest_segment::NewestSegment;
 use super::state::{LogPosition, LogState, RecordLocation};
 
 /// The position at which writing resumes.
@@ -31,6 +32,18 @@ pub(crate) struct LogEnd {
     /// The sequence of the next group.
     pub(crate) sequence: u64,
     pub(crate) chain: u32,
+}
+
+impl LogEnd {
+    fn first_in(header: &SegmentHeader) -> Self {
+        let (segment, sequence) = (header.number, header.first_sequence);
+        Self { segment, offset: ALIGNMENT_BYTES as u64, sequence, chain: header.chain }
+    }
+
+    fn after(self, group: &GroupHeader) -> Self {
+        let (offset, sequence) = (self.offset + group.stride_bytes(), self.sequence + 1);
+        Self { offset, sequence, chain: group.crc, ..self }
+    }
 }
 
 /// The location of an incomplete write that was dropped from the end of a log.
@@ -68,11 +81,13 @@ pub(crate) fn recover<E: LogEntry>(
     cached_bytes_max: usize,
     visit: Visit<'_>,
 ) -> Result<RecoveredLog<E>, LogError> {
+    let newest = NewestSegment::read(files)?;
     let mut numbers: Vec<u64> =
         files.list()?.iter().filter_map(|name| segment_number(name)).collect();
     numbers.sort_unstable();
     let state = LogState::new(cached_bytes_max);
-    let mut reading = LogRecovery { files, owner, state, visit, groups: Vec::new(), proven: 0 };
+    let mut reading =
+        LogRecovery { files, newest, owner, state, visit, groups: Vec::new(), proven: 0 };
     let mut cursor: Option<LogEnd> = None;
     let mut begun = Vec::new();
     for (at, number) in numbers.iter().copied().enumerate() {
@@ -91,6 +106,7 @@ pub(crate) fn recover<E: LogEntry>(
 
 struct LogRecovery<'a, E> {
     files: &'a dyn LogFiles,
+    newest: Option<NewestSegment>,
     owner: Option<LogOwner>,
     state: LogState<E>,
     visit: Visit<'a>,
@@ -127,12 +143,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         if header.number != number || !follows {
             return Ok(None);
         }
-        let mut end = LogEnd {
-            segment: number,
-            offset: ALIGNMENT_BYTES as u64,
-            sequence: header.first_sequence,
-            chain: header.chain,
-        };
+        let mut end = LogEnd::first_in(&header);
         self.groups.clear();
         while let Some((group, body)) = valid_group(&bytes, end) {
             // A group with valid checksums is not torn. An unknown record comes from a later
@@ -146,9 +157,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
                 let offset = end.offset + (GROUP_HEADER_BYTES + record.at) as u64;
                 self.record(&name, number, offset, record)?;
             }
-            end.offset += group.stride_bytes();
-            end.sequence += 1;
-            end.chain = group.crc;
+            end = end.after(&group);
         }
         Ok(Some(end))
     }
@@ -254,6 +263,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
                 return Err(self.damaged(&segment_name(end.segment), end.offset, problem));
             }
         }
+        self.check_last_segment(Some(end.segment))?;
         self.check_first_index(end)?;
         self.check_first_segment(&segments)?;
         let unproven = self.groups.iter().find(|(sequence, _)| *sequence > self.proven);
@@ -272,6 +282,7 @@ impl<E: LogEntry> LogRecovery<'_, E> {
                 return Err(self.damaged(&segment_name(*number), 0, problem));
             }
         }
+        self.check_last_segment(None)?;
         let (state, beyond) = (self.state, beyond.to_vec());
         let segments = Vec::new();
         Ok(RecoveredLog { state, end: None, torn: None, unproven_from: 0, segments, beyond })
@@ -293,6 +304,18 @@ impl<E: LogEntry> LogRecovery<'_, E> {
             .filter(|header| header.segment == segment && header.sequence >= sequence)
             .map(|header| header.synced_sequence)
             .max())
+    }
+
+    fn check_last_segment(&self, last: Option<u64>) -> Result<(), LogError> {
+        let Some(newest) = self.newest.filter(|it| last <= Some(it.number)) else { return Ok(()) };
+        let name = segment_name(newest.number);
+        let length =
+            if last == Some(newest.number) { self.files.open(&name)?.length_bytes()? } else { 0 };
+        if length < newest.length_bytes {
+            let problem = "the newest segment is missing or was cut short".to_owned();
+            return Err(self.damaged(&name, length, problem));
+        }
+        Ok(())
     }
 
     fn check_first_index(&self, end: LogEnd) -> Result<(), LogError> {
@@ -340,6 +363,21 @@ fn valid_group(bytes: &Bytes, end: LogEnd) -> Option<(GroupHeader, Bytes)> {
     let stop = start.checked_add(length).filter(|stop| *stop <= bytes.len())?;
     let body = bytes.slice(start..stop);
     (follows && header.matches_body(&body)).then_some((header, body))
+}
+
+/// Checks that a recovery would read a segment at least as far as this record.
+pub(super) fn verify_up_to(files: &dyn LogFiles, record: RecordLocation) -> io::Result<()> {
+    let name = segment_name(record.segment);
+    let bytes = read_from(&*files.open(&name)?, 0)?;
+    let first = SegmentHeader::decode(&bytes).ok().map(|header| LogEnd::first_in(&header));
+    let ends = std::iter::successors(first, |end| Some(end.after(&valid_group(&bytes, *end)?.0)));
+    match ends.last().map_or(0, |end| end.offset) {
+        offset if offset > record.offset => Ok(()),
+        offset => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{name} is corrupt at {offset}"),
+        )),
+    }
 }
 
 fn read_from(file: &dyn LogFile, offset: u64) -> io::Result<Bytes> {

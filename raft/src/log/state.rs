@@ -196,6 +196,11 @@ impl<E: LogEntry> LogState<E> {
         }
     }
 
+    /// Returns the locations of the entries that have been written, oldest first.
+    pub(crate) fn locations(&self) -> impl DoubleEndedIterator<Item = RecordLocation> {
+        self.slots.iter().filter_map(|slot| slot.location)
+    }
+
     /// Returns the term of the entry at `index`.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         let at = usize::try_from(index.checked_sub(self.first_index)?).ok()?;

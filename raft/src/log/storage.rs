@@ -66,6 +66,16 @@ pub(super) fn last_log_id(last: Option<LogPosition>) -> store::LogId {
 }
 
 impl RunningLog {
+    /// Returns the number of entries that have been purged.
+    pub(crate) fn first_index(&self) -> u64 {
+        self.log.first_index()
+    }
+
+    /// See [`Log::verify_segment`].
+    pub(crate) fn verify_segment(&self, before: u64) -> io::Result<Option<u64>> {
+        self.log.verify_segment(before)
+    }
+
     pub(crate) fn last_log_id(&self) -> store::LogId {
         last_log_id(self.log.ends().1)
     }

@@ -21,6 +21,7 @@ use super::format::{
     ALIGNMENT_BYTES, GroupBuilder, LogOwner, POSITION_BYTES, RECORD_HEADER_BYTES, RecordKind,
     SegmentHeader, position_bytes, segment_name,
 };
+use super::newest_segment::NewestSegment;
 use super::recover::{LogEnd, RecoveredLog};
 use super::state::{LogPosition, RecordLocation};
 
@@ -89,6 +90,9 @@ pub(crate) struct LogWriter {
     owner: LogOwner,
     segment_bytes: u64,
     active: Active,
+    /// The file that names the newest segment, and the number that was last written to it.
+    newest_file: Box<dyn LogFile>,
+    newest_number: u64,
     head: Head,
     sequence: u64,
     chain: u32,
@@ -145,6 +149,7 @@ impl LogWriter {
                 (Active::begin(&*files, &mut spares, end, owner, segment_bytes)?, end)
             }
         };
+        let newest_file = NewestSegment::open(&*files)?;
         files.sync_directory()?;
         let mut older: VecDeque<u64> = recovered.segments.iter().copied().collect();
         older.retain(|number| *number != active.number);
@@ -153,6 +158,8 @@ impl LogWriter {
             owner,
             segment_bytes,
             active,
+            newest_file,
+            newest_number: 0,
             head,
             sequence: end.sequence,
             chain: end.chain,
@@ -202,6 +209,10 @@ impl LogWriter {
     /// *Errors*: a failure is fatal, and the caller must not retry.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         self.active.file.sync()?;
+        let Active { number, length_bytes, .. } = self.active;
+        if std::mem::replace(&mut self.newest_number, number) != number {
+            NewestSegment { number, length_bytes }.write(&*self.newest_file)?;
+        }
         self.synced_sequence = self.sequence - 1;
         Ok(())
     }

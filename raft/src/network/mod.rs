@@ -180,7 +180,7 @@ impl LaneClient {
         if identity.known_mark(target).is_none() {
             let header = Some(identity.header_to(target));
             let peer = self.urgent.peer();
-            let request = peer.hello(peer::HelloRequest { header });
+            let request = peer.hello(peer::HelloRequest { header, inquiry: None });
             let response = self
                 .call_with_deadline(Lane::Heartbeat, HELLO_TIMEOUT, RPCTypes::Vote, request)
                 .await?;

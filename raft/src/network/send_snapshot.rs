@@ -48,7 +48,7 @@ impl LaneClient {
         let (peer, header) = (self.route.peer(), self.shared.identity.header_to(self.target()));
         // Order: check first that the peer responds, because creating a checkpoint flushes and
         // hard-links the whole database.
-        let request = HelloRequest { header: Some(header.clone()) };
+        let request = HelloRequest { header: Some(header.clone()), inquiry: None };
         with_response_timeout(peer.hello(request)).await?;
         let copy = copies.get_or_create(position).await;
         let copy = copy

@@ -122,4 +122,10 @@ pub trait LeaderCalls: Send + Sync {
     /// Handles `request`, whose identities have already been checked. Rejects it if this member is
     /// not the leader.
     fn handle(&self, request: peer::AskLeaderRequest) -> BoxFuture<'_, peer::AskLeaderResponse>;
+
+    /// Builds the report for a `Hello` call, on any member. The caller's identity is not checked,
+    /// because a member that has lost its data has none.
+    fn report(&self, _: peer::Inquiry) -> BoxFuture<'_, Option<peer::Report>> {
+        Box::pin(std::future::ready(None))
+    }
 }

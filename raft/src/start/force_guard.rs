@@ -137,7 +137,7 @@ impl ForceGuard<'_> {
             let peer = self.parts.transport.peer(&address, Lane::Requests);
             let header = PeerHeader { cluster_id, from_member_id: own, ..Default::default() };
             async move {
-                let hello = peer.hello(HelloRequest { header: Some(header) });
+                let hello = peer.hello(HelloRequest { header: Some(header), inquiry: None });
                 tokio::time::timeout(self.config.bootstrap_timeout, hello).await.ok()?.ok()
             }
         });

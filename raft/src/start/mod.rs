@@ -7,6 +7,7 @@
 mod force_guard;
 mod force_new;
 mod member_matcher;
+pub(crate) mod repair;
 pub(crate) mod restore;
 mod vote_check;
 
@@ -30,7 +31,7 @@ use crate::consensus::election::{handover, leader_probe, raft_clock};
 use crate::consensus::membership::pending_voters;
 use crate::consensus::membership::removal::{self, Removal};
 use crate::consensus::read_index::ReadIndex;
-use crate::consensus::{Consensus, Core, forward, retention, verification};
+use crate::consensus::{Consensus, Core, forward, retention};
 use crate::errors::StartError;
 use crate::identity::local::{KnownPeers, LocalIdentity};
 use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
@@ -123,6 +124,9 @@ async fn start_on(
 ) -> Result<(Consensus, Reader), StartError> {
     let blocking = state.blocking;
     let applied = state.reader.applied();
+    if config.force_new_cluster {
+        log::newest_segment::forget(&*parts.log_files)?;
+    }
     let (log, running_log) =
         open_log(&identity, &parts, config.log_limits, applied, blocking).await?;
     let guard = ForceGuard {
@@ -158,7 +162,12 @@ async fn start_on(
     let id = identity.member_id().0;
     let raft_config = Arc::new(core_config(&config)?);
     let raft = Raft::new(id, raft_config, network, log, machine).await;
-    let raft = raft.map_err(|error| StartError::Consensus(error.to_string()))?;
+    let raft = raft.map_err(|error| match running_log.first_index() > applied.index {
+        true => {
+            StartError::LogDamaged(format!("the state is lost, or older than the log: {error}"))
+        }
+        false => StartError::Consensus(error.to_string()),
+    })?;
     bootstrap_cluster(&config, &raft).await?;
     let reader = state.reader.clone();
     let core = assemble(config, parts, identity, state, raft, running_log, (addresses, links));
@@ -244,7 +253,10 @@ async fn open_log(
         RuntimeChoice::Caller { sync_takes } => Drive::Caller { sync_takes: sync_takes.clone() },
     };
     let opened = blocking.run(move || log::open(files, owner, limits, drive)).await?;
-    let (log, running) = opened.map_err(|error| StartError::Log(error.to_string()))?;
+    let (log, running) = opened.map_err(|error| match error {
+        log::LogError::Damaged { .. } => StartError::LogDamaged(error.to_string()),
+        _ => StartError::Log(error.to_string()),
+    })?;
     if applied.index > 0 && log.drop_overruled(applied)? {
         tracing::warn!(%applied, "dropped entries at the end of the log that conflict with the state");
     }
@@ -286,8 +298,9 @@ fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
 async fn bootstrap_cluster(config: &MemberConfig, raft: &Raft) -> Result<(), StartError> {
     let fatal = |error: String| StartError::Consensus(error);
     let initialized = raft.is_initialized().await.map_err(|error| fatal(error.to_string()))?;
-    if !initialized && config.bootstrap == Bootstrap::New {
-        let nodes = config.initial_nodes();
+    let nodes = config.initial_nodes();
+    // A repaired founder keeps its flags, but has another ID and gets the log from the leader.
+    if !initialized && config.bootstrap == Bootstrap::New && nodes.contains_key(raft.node_id()) {
         // `initialize` also starts the first election.
         return raft.initialize(nodes).await.map_err(|error| fatal(error.to_string()));
     }
@@ -382,7 +395,6 @@ fn start_tasks(core: &Arc<Core>) {
     tokio::spawn(handover::run(Arc::clone(core)));
     tokio::spawn(core.read_index.clone().run(Arc::clone(core)));
     tokio::spawn(forward::run(Arc::clone(core)));
-    tokio::spawn(verification::run(Arc::clone(core)));
     tokio::spawn(retention::run(Arc::clone(core)));
     tokio::spawn(removal::watch_for_removal(Arc::clone(core)));
     tokio::spawn(pending_voters::promote_pending_voters(Arc::clone(core)));
@@ -424,10 +436,10 @@ async fn establish_identity(
 fn warn_about_other_ids(config: &MemberConfig, identity: &Identity) {
     // A start without bootstrap flags yields an initial cluster of only this member.
     let names_others = config.initial_cluster.len() > 1;
-    if let Ok(ids) = config.static_ids()
+    if let Ok((cluster_id, _)) = config.static_ids()
         && names_others
         && config.bootstrap == Bootstrap::New
-        && ids != (identity.cluster_id, identity.member_id)
+        && cluster_id != identity.cluster_id
     {
         tracing::warn!(
             cluster_id = %identity.cluster_id, member_id = %identity.member_id,
@@ -509,7 +521,7 @@ async fn query_peers(
             ..Default::default()
         };
         async move {
-            let request = peer.hello(peer::HelloRequest { header: Some(header) });
+            let request = peer.hello(peer::HelloRequest { header: Some(header), inquiry: None });
             tokio::time::timeout(config.bootstrap_timeout, request).await.ok()?.ok()
         }
     });

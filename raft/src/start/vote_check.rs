@@ -26,7 +26,7 @@ pub(crate) async fn check_vote(
     let last = log.get_log_state().await?.last_log_id;
     let last_term = last.as_ref().map_or(0, |last| last.leader_id.term);
     match log.read_vote().await? {
-        None if applied.term > 0 => Err(StartError::Log(format!(
+        None if applied.term > 0 => Err(StartError::LogDamaged(format!(
             "there is no vote in it, but the state was applied up to {applied}: check that \
              --wal-dir is the same as at the last start; if it is, this member lost its log and \
              its vote, and must be replaced"
@@ -37,7 +37,7 @@ pub(crate) async fn check_vote(
             let voted = voted.map_or("there is no vote".to_owned(), |vote| {
                 format!("the last vote is from term {}", vote.leader_id.term)
             });
-            Err(StartError::Log(format!(
+            Err(StartError::LogDamaged(format!(
                 "{voted} in it, but its last entry is from term {last_term}: this member lost \
                  its vote; it must be replaced"
             )))

@@ -128,7 +128,7 @@ async fn vote_survives_a_crash_and_a_member_with_a_lost_vote_does_not_start() {
         cluster.nodes[voter].files = with_vote(&intact, owner, vote);
         cluster.nodes[voter].engines = MemoryEngines::new();
         let error = cluster.start(voter).await.expect_err("it must not vote again");
-        assert!(matches!(error, StartError::Log(_)), "{error:?}");
+        assert!(matches!(error, StartError::LogDamaged(_)), "{error:?}");
         let error = error.to_string();
         assert!(error.contains(text) && error.contains("must be replaced"), "{error}");
     }

@@ -311,3 +311,48 @@ fn append_rejects_an_out_of_range_index() {
     let error = manual_log.log.append([beyond], Box::new(|_| ()));
     assert_eq!(error.expect_err("rejected").kind(), std::io::ErrorKind::InvalidInput);
 }
+
+/// Returns an open log of several segments, and their names.
+fn several_segments(files: &MemoryLogFiles) -> (ManualLog, Vec<String>) {
+    let mut manual_log = ManualLog::open(files).expect("a new log");
+    for index in 1..=40 {
+        manual_log.append(vec![entry(1, index, 400)]);
+        manual_log.sync();
+    }
+    let mut names = files.list().expect("a list");
+    names.retain(|name| name.ends_with(".log"));
+    names.sort();
+    assert!(names.len() > 2);
+    (manual_log, names)
+}
+
+#[test]
+fn deleted_or_shortened_segments_are_corruption() {
+    let files = MemoryLogFiles::new();
+    let (_, names) = several_segments(&files);
+    for (at, name) in names.iter().enumerate() {
+        let copy = files.fork(|| true);
+        names[at..].iter().for_each(|name| copy.remove(name).expect("removed"));
+        assert!(matches!(ManualLog::open(&copy), Err(LogError::Damaged { .. })), "from {name}");
+        for length in [0, 512, 1100] {
+            let copy = files.fork(|| true);
+            copy.place(name, files.bytes(name).expect("a segment")[..length].to_vec());
+            let opened = ManualLog::open(&copy);
+            assert!(matches!(opened, Err(LogError::Damaged { .. })), "{name} cut at {length}");
+        }
+    }
+}
+
+#[test]
+fn open_log_finds_damage_in_each_segment_although_it_caches_entries() {
+    let files = MemoryLogFiles::new();
+    let (manual_log, names) = several_segments(&files);
+    for (number, name) in (1..).zip(&names) {
+        for offset in [20, 520, 1200] {
+            assert_eq!(manual_log.log.verify_segment(number + 1).unwrap(), Some(number));
+            files.damage(name, offset, 1);
+            assert!(manual_log.log.verify_segment(number + 1).is_err(), "{name} at {offset}");
+            files.damage(name, offset, 1);
+        }
+    }
+}

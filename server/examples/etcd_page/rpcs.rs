@@ -134,14 +134,18 @@ pub(crate) const RPCS: &[RpcSupport] = &[
 
 #[cfg(test)]
 mod tests {
-    use engram_server::methods::METHODS;
+    use engram_server::methods::{METHODS, Service};
 
     use super::RPCS;
 
     #[test]
     fn the_page_lists_every_method_that_the_server_routes() {
         let listed: Vec<_> = RPCS.iter().map(|rpc| (rpc.service, rpc.name)).collect();
-        let routed: Vec<_> = METHODS.iter().map(|method| (method.service, method.name)).collect();
+        let routed: Vec<_> = METHODS
+            .iter()
+            .filter(|method| method.service != Service::Admin)
+            .map(|method| (method.service, method.name))
+            .collect();
         assert_eq!(listed, routed);
     }
 }

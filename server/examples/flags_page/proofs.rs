@@ -36,6 +36,18 @@ pub(super) const FLAG_TESTS: &[(&str, &[&str])] = &[
         "binary/take_over::an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag",
         &["import-etcd-data"],
     ),
+    (
+        "services/upkeep::leadership_moves_to_the_live_voter_with_the_highest_priority",
+        &["leader-priority"],
+    ),
+    (
+        "services/upkeep::dead_voter_is_replaced_by_a_spare_and_not_by_another_learner",
+        &["replace-dead-after", "spare"],
+    ),
+    (
+        "services/health::leadership_moves_away_from_a_persistently_slow_disk",
+        &["slow-disk-threshold"],
+    ),
     ("binary/config::a_healthy_run_logs_etcds_lines_and_no_error", &["log-outputs", "log-level"]),
     ("binary/config::server_starts_with_the_etcd_flags_of_kwokctl", &["auto-compaction-retention"]),
     ("binary/tls::clients_connect_over_unix_sockets_and_auto_tls", &["auto-tls"]),

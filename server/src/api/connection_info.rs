@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use crate::metrics::call_record::CallOrigin;
 use crate::tls::PeerCertificate;
 
 /// Information about a request's connection, stored in the request's extensions.
@@ -19,6 +20,15 @@ pub struct ConnectionInfo {
     pub certificate: Option<Arc<PeerCertificate>>,
     /// The counter of large responses in flight on this connection.
     pub(crate) large_responses: LongResponses,
+}
+
+/// Returns the origin of a request that came from a connection or through the JSON gateway.
+pub(crate) fn origin_of(extensions: &http::Extensions) -> CallOrigin {
+    let Some(info) = extensions.get::<ConnectionInfo>() else {
+        return extensions.get().cloned().unwrap_or_default();
+    };
+    let certificate = info.certificate.as_ref().map(|it| Arc::clone(&it.common_name));
+    CallOrigin { remote: info.remote, certificate }
 }
 
 /// Counts the large responses that are being sent on a connection. Clones share the count.

@@ -21,3 +21,5 @@ pub(crate) mod listeners;
 pub(crate) mod metrics;
 mod plain_error;
 mod services;
+
+pub use services::admin::enable_overview;

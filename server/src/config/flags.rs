@@ -302,6 +302,25 @@ pub const FLAGS: &[Flag] = &[
     supported("import-etcd-data", Bool, "false",
         "Engram only: import the data directory of a stopped etcd, keeping etcd's files as a \
          backup. Without this flag such a directory is rejected."),
+    supported("auto-repair", Bool, "false",
+        "Engram only: if this member's data is damaged or lost, set it aside and rejoin the cluster \
+         under a new ID."),
+    supported("verify-interval", Duration, "1h0m0s",
+        "Engram only: the pause between two background checks of this member's files; 0 turns them off."),
+    supported("replace-dead-after", Duration, "0s",
+        "Engram only: while this member leads, replace a voter that has been dead for this long by a \
+         spare; 0 turns that off."),
+    supported("spare", Bool, "false",
+        "Engram only: while this member is a learner, it may replace a dead voter."),
+    supported("leader-priority", Signed, "0",
+        "Engram only: the leadership moves to the healthy voter with the highest priority, which \
+         may be negative."),
+    supported("slow-disk-threshold", Duration, "0s",
+        "Engram only: give up the leadership while syncs of the log persistently take longer than \
+         this; 0 turns that off."),
+    supported("audit-log-path", Text, "",
+        "Engram only: append a line of JSON to this file for each change and login, without values \
+         or passwords."),
     supported("console", Text, "loopback",
         "Engram only: who is served the web console at `/console/`: `loopback`, `everywhere` or `off`."),
     supported("reject-foreign-requests", Bool, "false",

@@ -26,6 +26,7 @@ mod spans;
 mod text;
 mod timing;
 mod tls;
+mod upkeep;
 mod urls;
 mod values;
 
@@ -46,6 +47,7 @@ pub use server_config::{MetricsDetail, ServerConfig, SocketOptions};
 pub use spans::{SAMPLES_OF, SpanSettings};
 pub use text::nearest;
 pub use tls::{AllowedNames, CIPHER_SUITES, TlsFiles, TlsSettings, TlsVersion};
+pub use upkeep::UpkeepSettings;
 pub use urls::{Endpoint, Scheme};
 
 use std::collections::BTreeMap;

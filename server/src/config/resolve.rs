@@ -38,9 +38,7 @@ pub struct Resolution {
 ///
 /// *Errors*: a rejected flag, an invalid value, or a combination that etcd also rejects.
 pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolution, ConfigError> {
-    let mut warnings = std::mem::take(&mut given.warnings);
-    let values = Values(&given);
-    let name = values.text("name").to_owned();
+    let (mut warnings, values) = (std::mem::take(&mut given.warnings), Values(&given));
     let rejection = check_flags(&given, &mut warnings);
     let timing = Timing::read(&values)?;
     let tls = TlsSettings::read(&values, &mut warnings)?;
@@ -48,10 +46,12 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     let gates = gates::resolve(values.text("feature-gates"), &mut warnings)?;
     check_unused_flags(&values, &mut warnings)?;
     let (initial_cluster, bootstrap_error) =
-        initial_cluster(&values, &name, &urls.advertise_peer, rejection);
+        initial_cluster(&values, values.text("name"), &urls.advertise_peer, rejection);
     let config = ServerConfig {
-        data_dir: data_dir(&values, &name),
+        data_dir: data_dir(&values, values.text("name")),
         import_etcd_data: values.switch("import-etcd-data"),
+        upkeep: super::UpkeepSettings::read(&values),
+        audit_log_path: values.path("audit-log-path"),
         wal_dir: values.path("wal-dir"),
         listen_client_urls: urls.listen_client,
         listen_client_http_urls: urls.listen_client_http,
@@ -102,7 +102,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         auth_token: auth_token(&values, &mut warnings)?,
         auth_token_ttl: auth_token_ttl(values.number("auth-token-ttl")),
         bcrypt_cost: bcrypt_cost(values.number("bcrypt-cost"), &mut warnings),
-        name,
+        name: values.text("name").to_owned(),
         given: given.without_secrets(),
     };
     Ok(Resolution { config, warnings, config_file: None })

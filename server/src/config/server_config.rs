@@ -21,6 +21,10 @@ pub struct ServerConfig {
     pub data_dir: PathBuf,
     /// Whether to import an existing etcd data directory.
     pub import_etcd_data: bool,
+    /// The settings for checks, repairs and the placement of the leader.
+    pub upkeep: super::UpkeepSettings,
+    /// The file of the audit log, if there is one.
+    pub audit_log_path: Option<PathBuf>,
     /// Directory of the Raft log, when it is not inside the data directory.
     pub wal_dir: Option<PathBuf>,
     /// Client listeners; never empty.

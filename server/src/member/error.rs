@@ -20,6 +20,9 @@ pub enum ServeError {
     /// The call or one of its options is not implemented.
     #[error("{0}")]
     Unimplemented(&'static str),
+    /// The cluster is not in the state that one of Engram's own calls needs.
+    #[error("{0}")]
+    Precondition(String),
     /// The member's storage failed; the member stops.
     #[error("storage: {0}")]
     Storage(String),

@@ -75,7 +75,8 @@ pub(crate) async fn monitor_storage(member: Arc<Member>) {
         let damage = member.reader().damage();
         let previous = std::mem::replace(&mut *member.health.stall.lock(), stall);
 
-        member.consensus().set_unfit_to_lead(stall.is_some() || damage.is_some());
+        let awaits_repair = member.config().upkeep.auto_repair && member.damage().is_some();
+        member.consensus().set_unfit_to_lead(stall.is_some() || damage.is_some() || awaits_repair);
         member.update_grpc_health();
         // Order: logging comes last, because the log file may be on the stalled disk.
         match (previous, stall) {

@@ -262,7 +262,7 @@ enum FutureVoters {
 }
 
 /// Returns the IDs of the current voters.
-fn voter_ids(member: &Member) -> Vec<u64> {
+pub(super) fn voter_ids(member: &Member) -> Vec<u64> {
     let members = member.consensus().members().into_iter();
     members.filter(|m| !m.is_learner && !m.is_pending).map(|m| m.id.0).collect()
 }

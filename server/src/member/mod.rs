@@ -4,23 +4,28 @@
 //! its events are published; all tasks end when `stop` is called. Must not know: gRPC and HTTP,
 //! files, sockets.
 
+pub(crate) mod audit;
 pub(crate) mod auth;
 mod certificates;
 pub(crate) mod disk_space;
 pub(crate) mod error;
 mod header;
 pub(crate) mod health;
+mod history;
 mod large_reads;
 mod lease;
+pub(crate) mod limiter;
 pub(crate) mod membership;
 mod propose;
 mod publish;
 mod quota;
 mod read;
+pub(crate) mod reports;
 mod start;
 mod tasks;
 mod traffic;
 pub(crate) mod tuning;
+pub(crate) mod upkeep;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -75,6 +80,11 @@ pub struct Member {
     pub(crate) snapshot_slots: Arc<Semaphore>,
     pub(crate) health: StorageHealth,
     pub(crate) volumes: Volumes,
+    pub(crate) upkeep: upkeep::Upkeep,
+    pub(crate) limiter: limiter::Limiter,
+    pub(crate) audit: audit::AuditLog,
+    pub(crate) history: history::CounterHistory,
+    pub(crate) reporting: reports::Reporting,
     /// The certificates whose expiry is reported.
     pub(crate) tls: OnceLock<Tls>,
     /// Whether everything runs on one thread, as in a simulation.
@@ -105,6 +115,7 @@ impl Member {
         // Order: drain before stopping consensus, because the calls in flight need it.
         self.traffic.drained().await;
         self.consensus.shutdown().await;
+        self.audit.flush().await;
         if let Some(spans) = &self.spans {
             spans.close().await;
         }
@@ -164,8 +175,8 @@ impl Member {
         self.publishing.tokens()
     }
 
-    /// Returns a receiver that is notified whenever users, roles or the auth-enabled setting may
-    /// have changed.
+    /// Returns a receiver that is notified whenever users, roles, limits or the auth-enabled
+    /// setting may have changed.
     pub(crate) fn auth_changes(&self) -> channel::Receiver<u64> {
         self.publishing.auth_changes()
     }
@@ -235,6 +246,7 @@ impl Member {
     ) -> Result<(), ServeError> {
         const POLL_INTERVAL: Duration = Duration::from_millis(10);
         let mut stopped = self.stopped();
+        self.consensus.hurry_compaction();
         while self.reader.physically_compacted_revision() < revision {
             if tokio::time::timeout(POLL_INTERVAL, stopped.wait_for(|stopped| *stopped))
                 .await

@@ -14,6 +14,7 @@ use store::auth::Call;
 use store::{Response, Revision};
 
 use super::Member;
+use super::audit::actions;
 use super::auth::{Caller, CallerIdentity};
 use super::error::ServeError;
 use super::quota::cost_bytes;
@@ -39,6 +40,27 @@ impl Member {
         request: command::Request,
     ) -> Result<CommandReply, ServeError> {
         caller.update_record(|record| record.set_command(&request));
+        let mut entry = self.audit.begin(caller, || actions::command(&request));
+        let result = self.check_and_propose(caller, request).await;
+        if let Ok(CommandReply { response, revision }) = &result {
+            entry.set("revision", revision.0);
+            match response {
+                Response::Txn(txn) => entry.set("succeeded", txn.succeeded),
+                Response::DeleteRange(delete) => {
+                    entry.set("deleted", delete.deleted);
+                    caller.update_record(|record| record.set_response_count(delete.deleted));
+                }
+                _ => {}
+            }
+        }
+        entry.end(result)
+    }
+
+    async fn check_and_propose(
+        &self,
+        caller: &Caller,
+        request: command::Request,
+    ) -> Result<CommandReply, ServeError> {
         let identity = match self.authorize_proposal(caller, Call::from_command(&request)).await {
             Err(ServeError::Etcd(error)) => {
                 return Err(self.rejection_error(error, &request).into());
@@ -46,12 +68,7 @@ impl Member {
             result => result?,
         };
         self.check_space(cost_bytes(&request)).await?;
-        let reply = self.propose_as(&identity, request, 0).await?;
-        if let (Some(record), Response::DeleteRange(response)) = (caller.record(), &reply.response)
-        {
-            record.set_response_count(response.deleted);
-        }
-        Ok(reply)
+        self.propose_as(&identity, request, 0).await
     }
 
     /// Rejects a write that would exceed the quota or fill the disk, and raises the NOSPACE alarm.

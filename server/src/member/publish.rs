@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use store::{AppliedBatch, Reader, Revision, StorageError};
+use store::{AppliedBatch, Reader, Response, Revision, StorageError};
 use tokio::sync::watch as channel;
 use watch::Hub;
 
@@ -76,8 +76,8 @@ impl MemberPublisher {
         &self.tokens
     }
 
-    /// Returns a receiver that is notified whenever users, roles or the auth-enabled setting may
-    /// have changed.
+    /// Returns a receiver that is notified whenever users, roles, limits or the auth-enabled
+    /// setting may have changed.
     pub(crate) fn auth_changes(&self) -> channel::Receiver<u64> {
         self.auth_changes.subscribe()
     }
@@ -110,7 +110,9 @@ impl raft::Publisher for MemberPublisher {
     fn publish(&self, batch: &AppliedBatch) {
         self.leases.on_applied(batch);
         self.counts.record_batch(batch);
-        if self.tokens.apply_batch(batch) {
+        let changes_limits =
+            batch.outcomes.iter().any(|it| matches!(it.result, Ok(Response::Controls)));
+        if self.tokens.apply_batch(batch) || changes_limits {
             self.auth_changed();
         }
         self.with_hub(|hub| hub.publish(&batch.events));

@@ -99,6 +99,11 @@ impl Member {
             snapshot_slots: Arc::new(Semaphore::new(config.limits.concurrent_snapshots)),
             health: StorageHealth::default(),
             volumes: Volumes::new(),
+            upkeep: Default::default(),
+            limiter: Default::default(),
+            audit: Default::default(),
+            history: Default::default(),
+            reporting: Default::default(),
             tls: OnceLock::new(),
             single_threaded,
             auth,
@@ -114,14 +119,7 @@ impl Member {
             publishing,
         });
         member.consensus.serve_leader_calls(Arc::new(LeaderCallHandler(Arc::downgrade(&member))));
-        tokio::spawn(run_expiry(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::count_leader_changes(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::monitor_leader_loss(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::run_auto_compaction(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::raise_corruption_alarms(Arc::clone(&member)));
-        tokio::spawn(crate::member::tasks::time_compactions(Arc::clone(&member)));
-        tokio::spawn(crate::member::health::monitor_storage(Arc::clone(&member)));
-        tokio::spawn(crate::member::publish::scan_history(Arc::clone(&member)));
+        start_tasks(&member);
         Ok(member)
     }
 
@@ -158,6 +156,23 @@ impl Member {
                 return Err(EtcdError::Stopped.into());
             }
         }
+    }
+}
+
+fn start_tasks(member: &Arc<Member>) {
+    member.consensus.pace_compactions_below(member.config.quota_backend_bytes / 2);
+    tokio::spawn(run_expiry(Arc::clone(member)));
+    tokio::spawn(crate::member::tasks::count_leader_changes(Arc::clone(member)));
+    tokio::spawn(crate::member::tasks::monitor_leader_loss(Arc::clone(member)));
+    tokio::spawn(crate::member::tasks::run_auto_compaction(Arc::clone(member)));
+    tokio::spawn(crate::member::tasks::raise_corruption_alarms(Arc::clone(member)));
+    tokio::spawn(crate::member::tasks::time_compactions(Arc::clone(member)));
+    tokio::spawn(crate::member::health::monitor_storage(Arc::clone(member)));
+    tokio::spawn(crate::member::publish::scan_history(Arc::clone(member)));
+    tokio::spawn(crate::member::history::run(Arc::clone(member)));
+    tokio::spawn(crate::member::upkeep::run(Arc::clone(member)));
+    if let Some(pause) = member.config.upkeep.verify_interval {
+        tokio::spawn(member.consensus.clone().verify_files(pause));
     }
 }
 

@@ -1,4 +1,4 @@
-//! The client, user and key of a unary call, for the log.
+//! The client, user and key of a call, for the logs, the load tables and the limits.
 //!
 //! Invariant: a record never shows a value, a password or a token.
 
@@ -10,25 +10,35 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request as Operation;
+use proto::key_range::first_segments;
 use proto::log::command::Request;
 
 use crate::log_text::escape_for_log;
 
-/// The address of the client on whose behalf the JSON gateway makes a call. The gateway forwards
-/// nothing else about the connection, so that the client's certificate cannot authenticate a user.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct GatewayClient(pub(crate) Option<SocketAddr>);
+/// The load tables of a member, in the order of [`CallRecord::with_names`].
+pub(crate) const DIMENSIONS: [&str; 5] = ["user", "certificate", "address", "prefix", "key"];
+
+/// The connection from which a call came. The JSON gateway forwards only this, so that the client's
+/// certificate cannot authenticate a user.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct CallOrigin {
+    /// The client's address. `None` for a unix socket or a client in this process.
+    pub(crate) remote: Option<SocketAddr>,
+    /// The common name of the client's certificate.
+    pub(crate) certificate: Option<Arc<str>>,
+}
 
 /// The details of a call for the log, which are added as the call proceeds.
 #[derive(Debug, Default)]
 pub(crate) struct CallRecord {
-    /// The client's address. `None` for a unix socket or a client in this process.
-    remote: Option<SocketAddr>,
+    pub(crate) origin: CallOrigin,
+    /// The number and the size of the request messages that are not in the load tables yet.
+    pub(crate) requests: AtomicU64,
     pub(crate) request_bytes: AtomicU64,
     details: Mutex<Details>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct Details {
     user: Option<Arc<str>>,
     key: Bytes,
@@ -37,8 +47,29 @@ struct Details {
 }
 
 impl CallRecord {
-    pub(crate) fn new(remote: Option<SocketAddr>) -> Self {
-        Self { remote, ..Self::default() }
+    pub(crate) fn new(origin: CallOrigin) -> Self {
+        Self { origin, ..Self::default() }
+    }
+
+    /// Calls `count` with the call's name in each of the [`DIMENSIONS`].
+    pub(crate) fn with_names<T>(&self, count: impl FnOnce(&[&[u8]]) -> T) -> T {
+        let Details { user, key, .. } = self.details.lock().clone();
+        let address = self.origin.remote.map(|remote| remote.ip().to_canonical().to_string());
+        let prefix = match first_segments(&key, 2) {
+            [] if !key.is_empty() => b"(none)",
+            prefix => prefix,
+        };
+        count(&[
+            user.as_deref().unwrap_or("(anonymous)").as_bytes(),
+            self.origin.certificate.as_deref().unwrap_or_default().as_bytes(),
+            address.as_deref().unwrap_or("local").as_bytes(),
+            prefix,
+            &key,
+        ])
+    }
+
+    pub(crate) fn user_name(&self) -> Option<Arc<str>> {
+        self.details.lock().user.clone()
     }
 
     pub(crate) fn set_user(&self, user: &Arc<str>) {
@@ -85,7 +116,7 @@ impl CallRecord {
 
     /// Returns the client's address, or `local` if it has none.
     pub(crate) fn remote(&self) -> String {
-        self.remote.map_or_else(|| "local".to_owned(), |remote| remote.to_string())
+        self.origin.remote.map_or_else(|| "local".to_owned(), |remote| remote.to_string())
     }
 
     /// Returns the user's name; empty while authentication is off.

@@ -24,9 +24,9 @@ pub(crate) struct MessageReader {
 }
 
 impl MessageReader {
-    /// Adds the next chunk of the stream to `totals`, and returns its size without message
-    /// prefixes.
-    pub(crate) fn count(&mut self, mut data: &[u8], totals: &MessageTotals) -> u64 {
+    /// Adds the next chunk of the stream to `totals`, and returns the number of messages that begin
+    /// in it, and its size without message prefixes.
+    pub(crate) fn count(&mut self, mut data: &[u8], totals: &MessageTotals) -> (u64, u64) {
         let (mut messages, mut bytes) = (0, 0);
         loop {
             let (body, rest) = data.split_at(self.remaining.min(data.len()));
@@ -44,7 +44,7 @@ impl MessageReader {
         }
         totals.messages.fetch_add(messages, Ordering::Relaxed);
         totals.bytes.fetch_add(bytes, Ordering::Relaxed);
-        bytes
+        (messages, bytes)
     }
 }
 
@@ -57,7 +57,7 @@ mod tests {
         let stream = b"\0\0\0\0\x03abc\0\0\0\0\0\0\0\0\0\x02de";
         for size in 1..=stream.len() {
             let (mut reader, totals) = (MessageReader::default(), MessageTotals::default());
-            let bytes: u64 = stream.chunks(size).map(|data| reader.count(data, &totals)).sum();
+            let bytes: u64 = stream.chunks(size).map(|data| reader.count(data, &totals).1).sum();
             assert_eq!((totals.messages.into_inner(), totals.bytes.into_inner(), bytes), (3, 5, 5));
         }
     }

@@ -194,3 +194,28 @@ async fn a_write_that_would_use_the_reserved_disk_space_is_rejected() {
     let rejected = node.kv().put(put(100_000)).await.expect_err("it does not fit twice");
     assert_eq!(rejected.code(), Code::ResourceExhausted);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leadership_moves_away_from_a_persistently_slow_disk() {
+    let gates = [(); 3].map(|()| Arc::<SyncGate>::default());
+    let logs = gates.iter().map(|gate| Arc::new(Gated(MemoryLogFiles::new(), gate.clone())) as _);
+    let nodes = cluster_with_logs(logs.collect(), "--slow-disk-threshold 20ms").await;
+    let find_leader = || nodes.iter().position(|node| node.member.leadership().is_leader);
+    let slow = eventually("a leader", || async { find_leader() }).await;
+    eventually("another leader", || async {
+        let _sync_waits = gates[slow].lock().await;
+        let put = async {
+            drop(
+                nodes[slow]
+                    .kv()
+                    .put(pb::PutRequest { key: "a".into(), ..Default::default() })
+                    .await,
+            );
+            std::future::pending::<()>().await;
+        };
+        drop(tokio::time::timeout(std::time::Duration::from_millis(100), put).await);
+        let (_, metrics) = http(&nodes[slow].address, "GET", "/metrics").await;
+        find_leader().filter(|leader| *leader != slow && metrics.contains("\nengram_disk_slow 1"))
+    })
+    .await;
+}

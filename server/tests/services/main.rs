@@ -1,5 +1,6 @@
 //! Tests of a member's gRPC services and HTTP endpoints through its client port.
 
+mod admin;
 mod auth;
 mod auth_advisories;
 mod auth_table;
@@ -14,4 +15,5 @@ mod maintenance;
 mod members;
 mod snapshot;
 mod support;
+mod upkeep;
 mod watch;

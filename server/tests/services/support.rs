@@ -234,7 +234,12 @@ async fn serve_when_ready(started: Vec<Arc<Member>>) -> Vec<TestMember> {
     nodes
 }
 
-async fn start(network: &MemoryNetwork, size: usize, at: usize, flags: &str) -> Arc<Member> {
+pub(crate) async fn start(
+    network: &MemoryNetwork,
+    size: usize,
+    at: usize,
+    flags: &str,
+) -> Arc<Member> {
     start_on(network, size, at, flags, &MemberDisks::new(SystemClock::shared())).await
 }
 
@@ -246,8 +251,19 @@ pub(crate) fn peer_url(at: usize) -> String {
 /// Starts the last of `size` members, which was already added to the cluster under `id`, and waits
 /// until it is ready.
 pub(crate) async fn join(network: &MemoryNetwork, size: usize, id: u64) -> TestMember {
-    let (flags, disks) =
-        ("--initial-cluster-state existing", MemberDisks::new(SystemClock::shared()));
+    join_with(network, size, id, "").await
+}
+
+pub(crate) async fn join_with(
+    network: &MemoryNetwork,
+    size: usize,
+    id: u64,
+    flags: &str,
+) -> TestMember {
+    let (flags, disks) = (
+        &format!("--initial-cluster-state existing {flags}"),
+        MemberDisks::new(SystemClock::shared()),
+    );
     let member = start_as(network, size, size - 1, flags, &disks, store::MemberId(id)).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await

@@ -16,7 +16,7 @@ use store::engine::{Checkpoint, CheckpointFile, Space};
 use crate::database::{Database, engine_error};
 use crate::exit::ExitSafeDb;
 use crate::files;
-use crate::options::{Existence, RocksOptions, database_options, families};
+use crate::options::{Existence, RocksOptions, block_cache, database_options, families};
 
 /// The checksums of table files, by name. Table files never change and their numbers are never
 /// reused within a generation, so each is read only once instead of at every checkpoint.
@@ -74,7 +74,7 @@ impl RocksCheckpoint {
             return Ok(opened);
         }
         let database = database_options(&self.options, Existence::Required);
-        let families = families(&RocksOptions { block_cache_bytes: 1 << 20, ..self.options });
+        let families = families(&self.options, &block_cache(1 << 20));
         let open =
             || DB::open_cf_descriptors_read_only(&database, &self.directory, families, false);
         let db = ExitSafeDb::open(open).map_err(engine_error)?;

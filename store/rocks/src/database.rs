@@ -9,7 +9,7 @@
 use std::path::{Path, PathBuf};
 
 use rocksdb::{
-    BottommostLevelCompaction, ColumnFamily, CompactOptions, DB, ErrorKind, FlushOptions,
+    BottommostLevelCompaction, Cache, ColumnFamily, CompactOptions, DB, ErrorKind, FlushOptions,
     ReadOptions, ReadTier, WriteOptions, properties,
 };
 use store::StorageError;
@@ -17,7 +17,10 @@ use store::engine::{Operation, Space, WriteBatch};
 
 use crate::exit::ExitSafeDb;
 use crate::manifest;
-use crate::options::{Existence, RocksOptions, database_options, families};
+use crate::options::{Existence, RocksOptions, block_cache, database_options, families};
+
+/// The texts with which RocksDB reports a missing file.
+const MISSING_FILE: [&str; 2] = ["No such file", "does not exist"];
 
 /// Converts an error of RocksDB, and keeps its message.
 pub(crate) fn engine_error(error: rocksdb::Error) -> StorageError {
@@ -42,6 +45,7 @@ pub(crate) fn read_error(error: rocksdb::Error) -> StorageError {
 pub(crate) struct Database {
     db: ExitSafeDb,
     path: PathBuf,
+    cache: Cache,
     write_options: WriteOptions,
 }
 
@@ -53,7 +57,8 @@ impl Database {
     ) -> Result<Self, StorageError> {
         manifest::check(path)?;
         let database = database_options(options, existence);
-        let families = families(options);
+        let cache = block_cache(options.block_cache_bytes);
+        let families = families(options, &cache);
         let opened = ExitSafeDb::open(|| match existence {
             Existence::ReadOnly => {
                 DB::open_cf_descriptors_read_only(&database, path, families, false)
@@ -62,14 +67,26 @@ impl Database {
                 DB::open_cf_descriptors(&database, path, families)
             }
         });
-        let db = opened.map_err(engine_error)?;
+        let db = opened.map_err(|error| {
+            let is_missing = MISSING_FILE.iter().any(|text| error.as_ref().contains(text));
+            match is_missing && existence != Existence::Created {
+                true => StorageError::Damaged(error.into_string()),
+                false => read_error(error),
+            }
+        })?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
-        Ok(Self { db, path: path.to_owned(), write_options })
+        Ok(Self { db, path: path.to_owned(), cache, write_options })
     }
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    pub(crate) fn empty_cache(&self, capacity_bytes: usize) {
+        let mut cache = self.cache.clone();
+        cache.set_capacity(0);
+        cache.set_capacity(capacity_bytes);
     }
 
     pub(crate) fn write(&self, batch: &WriteBatch) -> Result<(), StorageError> {

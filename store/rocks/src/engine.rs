@@ -198,6 +198,16 @@ impl Engine for Rocks {
         Some(self.flushes_finished.load(Ordering::SeqCst)).filter(|finished| *finished < started)
     }
 
+    fn begin_verification(&self) -> Result<(), StorageError> {
+        self.database().empty_cache(self.options.block_cache_bytes);
+        let open = || Database::open(self.database().path(), &self.options, Existence::ReadOnly);
+        // A compaction can delete a file during one attempt, but not the same file during the next.
+        match open() {
+            Err(error) if open().is_err_and(|it| it.to_string() == error.to_string()) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         self.database().persisted(space, key)
     }

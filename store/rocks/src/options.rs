@@ -76,12 +76,11 @@ pub(crate) fn database_options(options: &RocksOptions, existence: Existence) -> 
 }
 
 /// Returns the column families with their options, starting with RocksDB's unused `default` family.
-pub(crate) fn families(options: &RocksOptions) -> Vec<ColumnFamilyDescriptor> {
-    let cache = block_cache(options.block_cache_bytes);
+pub(crate) fn families(options: &RocksOptions, cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
     let spaces = Space::ALL.iter().map(|space| {
-        ColumnFamilyDescriptor::new(space.name(), family_options(options, *space, &cache))
+        ColumnFamilyDescriptor::new(space.name(), family_options(options, *space, cache))
     });
-    let unused = family_options(options, Space::Alarms, &cache);
+    let unused = family_options(options, Space::Alarms, cache);
     std::iter::once(ColumnFamilyDescriptor::new(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, unused))
         .chain(spaces)
         .collect()
@@ -90,7 +89,7 @@ pub(crate) fn families(options: &RocksOptions) -> Vec<ColumnFamilyDescriptor> {
 /// Creates a block cache with four shards. By default RocksDB uses one shard per half MiB, and a
 /// shard cannot hold a block larger than itself. A single-level index, as in older files, is such a
 /// block, so every read would load it again.
-fn block_cache(bytes: usize) -> Cache {
+pub(crate) fn block_cache(bytes: usize) -> Cache {
     let mut options = LruCacheOptions::default();
     options.set_capacity(bytes);
     options.set_num_shard_bits(2);

@@ -438,3 +438,28 @@ fn read_jobs_run_concurrently() {
     engine.run_parallel_reads(vec![Box::new(reading), Box::new(reading)]);
     assert_eq!(ended.into_inner(), 2);
 }
+
+#[test]
+fn verification_finds_each_damaged_or_deleted_file_behind_the_cache() {
+    for (kind, is_deleted) in
+        [".sst", "MANIFEST", "CURRENT"].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
+        let directory = TempDir::new().unwrap();
+        let engine = Rocks::open(directory.path(), &small()).unwrap();
+        let mut batch = WriteBatch::default();
+        batch.put(Space::KeyValues, b"key".to_vec(), b"value".to_vec());
+        engine.write(batch).and_then(|()| engine.flush()).unwrap();
+        let verify =
+            || engine.begin_verification().and_then(|()| engine.get(Space::KeyValues, b"key"));
+        verify().unwrap();
+        let files = fs::read_dir(directory.path()).unwrap().flatten();
+        for file in files.filter(|file| file.file_name().to_string_lossy().contains(kind)) {
+            let mut bytes = fs::read(file.path()).unwrap();
+            bytes[10] ^= 1;
+            if is_deleted { fs::remove_file(file.path()) } else { fs::write(file.path(), bytes) }
+                .unwrap();
+        }
+        let result = verify();
+        assert!(matches!(result, Err(StorageError::Damaged(_))), "{kind} {is_deleted}: {result:?}");
+    }
+}

@@ -41,7 +41,7 @@ impl EntryApplier {
             false => Vec::new(),
         };
         for key in &to_delete.keys {
-            self.write_tombstone(key);
+            self.write_tombstone(key)?;
         }
         Ok(spliced::DeleteRangeResponse {
             header: Some(range::header(self.visible_revision())),

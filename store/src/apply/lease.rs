@@ -49,7 +49,7 @@ impl EntryApplier {
         let deletes = keys.len() as u64;
         self.root.counters.add(OperationCounts { deletes, ..OperationCounts::default() });
         for key in keys {
-            self.write_tombstone(&key);
+            self.write_tombstone(&key)?;
         }
         self.root.leases.remove(id);
         self.delete_row(Space::Leases, &lease_name(id));

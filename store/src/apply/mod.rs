@@ -7,6 +7,7 @@
 //! effects are visible. Reads within the entry see its earlier writes.
 
 mod auth;
+mod controls;
 mod delete;
 mod lease;
 mod maintenance;
@@ -207,6 +208,8 @@ impl EntryApplier {
                 Ok(Response::StateMachineVersion)
             }
             Request::Downgrade(downgrade) => self.downgrade(downgrade),
+            Request::LimitChange(change) => self.change_limit(change),
+            Request::Repair(repair) => self.record_repair(repair),
             Request::AuthEnable(_)
             | Request::AuthDisable(_)
             | Request::Authenticate(_)
@@ -240,7 +243,13 @@ impl EntryApplier {
     }
 
     /// Writes a key, updating the row, index, lease attachment and digest, and records an event.
-    fn write_put(&mut self, key: &[u8], value: &[u8], lease: LeaseId) {
+    fn write_put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        lease: LeaseId,
+    ) -> Result<(), CommandFailure> {
+        self.charge_quotas(key, key.len() + value.len())?;
         let at = self.next_row();
         let KeyState { created, version, .. } = self.root.index.put(key, at);
         let row = KeyValueView {
@@ -265,11 +274,13 @@ impl EntryApplier {
             created: created == at.main,
             lease,
         });
+        Ok(())
     }
 
     /// Deletes a live key, updating the row, index, lease attachment and digest, and records an
     /// event.
-    fn write_tombstone(&mut self, key: &[u8]) {
+    fn write_tombstone(&mut self, key: &[u8]) -> Result<(), CommandFailure> {
+        self.charge_quotas(key, 0)?;
         let at = self.next_row();
         self.root.index.tombstone(key, at).expect("callers delete live keys only");
         let row = KeyValueView { key, ..KeyValueView::default() }.encode().0;
@@ -283,6 +294,7 @@ impl EntryApplier {
             created: false,
             lease: LeaseId(0),
         });
+        Ok(())
     }
 
     /// Writes a history row and its summary.

@@ -15,6 +15,7 @@ use crate::types::LeaseId;
 impl EntryApplier {
     pub(super) fn put(&mut self, put: &PutRequest) -> Result<Response, CommandFailure> {
         plan::check_put(&self.view(), put)?;
+        self.check_quotas(&[put])?;
         self.root.counters.add(OperationCounts::default().and_put(put));
         Ok(Response::Put(self.checked_put(put)?))
     }
@@ -39,10 +40,10 @@ impl EntryApplier {
         };
         match &previous {
             Some(row) if put.ignore_value => {
-                self.write_put(&put.key, key_value::read(row)?.value, lease);
+                self.write_put(&put.key, key_value::read(row)?.value, lease)?;
             }
-            _ if put.ignore_value => self.write_put(&put.key, b"", lease),
-            _ => self.write_put(&put.key, &put.value, lease),
+            _ if put.ignore_value => self.write_put(&put.key, b"", lease)?,
+            _ => self.write_put(&put.key, &put.value, lease)?,
         }
         Ok(spliced::PutResponse {
             header: Some(range::header(self.visible_revision())),

@@ -16,6 +16,9 @@ impl EntryApplier {
     pub(super) fn txn(&mut self, txn: &TxnRequest) -> Result<Response, CommandFailure> {
         let plan = TxnPlan::build(&self.view(), txn)?;
         plan.check(&self.view())?;
+        if !self.root.controls.quotas.is_empty() {
+            self.check_quotas(&plan.puts())?;
+        }
         let mut response = self.run(&plan)?;
         self.root.counters.add(OperationCounts::from_ranges(plan.comparisons));
         self.root.counters.add(OperationCounts::default().and_branches(&plan, self.response_mode));

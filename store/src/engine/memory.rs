@@ -312,6 +312,11 @@ impl MemoryEngines {
         self.current.lock().expect("no code panics while it holds the pointer").clone()
     }
 
+    /// Discards all data, as a new disk would.
+    pub fn wipe(&self) {
+        *self.current.lock().expect("no code panics while it holds the pointer") = Memory::new();
+    }
+
     /// Discards all unflushed writes. The engine of the crashed process is detached, so any further
     /// writes to it have no effect on the member.
     pub fn crash(&self) {

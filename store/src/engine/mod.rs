@@ -141,6 +141,12 @@ pub trait Engine: Send + Sync {
         None
     }
 
+    /// Checks that the files could be opened again, and empties the engine's cache, so that the
+    /// following reads verify the files.
+    fn begin_verification(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     /// Returns the value that a key would have after a crash at this moment.
     fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
 

@@ -6,6 +6,7 @@
 //! ```
 
 use bytes::Bytes;
+use prost::encoding::encoded_len_varint;
 
 use super::key_value::{self, KeyValueView};
 use crate::error::StorageError;
@@ -51,6 +52,15 @@ impl<'a> RowSummary<'a> {
         let length = u32::try_from(self.length).expect("a row is far below 4 GiB");
         let value = [length.to_le_bytes(), self.remainder.to_le_bytes()];
         KeyValueView { value: value.as_flattened(), ..self.kv }.encode().0
+    }
+
+    /// Returns the length of the key plus the length of the value.
+    pub(crate) fn content_bytes(&self) -> u64 {
+        // The rest of the row is the value's field: a tag, the length as a varint, and the value.
+        let field = self.length.saturating_sub(self.kv.encode().0.len());
+        let is_value = |length: &usize| 1 + encoded_len_varint(*length as u64) + length == field;
+        let value = (field.saturating_sub(6)..field).find(is_value).unwrap_or(0);
+        (self.kv.key.len() + value) as u64
     }
 
     /// Continues a CRC-32C as if the row's bytes were appended. A CRC is linear, so appending the

@@ -6,15 +6,17 @@
 
 pub(crate) mod export;
 mod history;
+mod prefix_sizes;
 mod read_txn;
+mod verify;
 
 use std::cell::Cell;
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use proto::admin::{ClientLimit, PrefixQuota, Repair};
 use proto::etcdserverpb::{AlarmMember, RangeRequest, TxnRequest};
 use proto::log::{MemberAttributes, command};
 use proto::spliced;
@@ -23,7 +25,7 @@ use proto::status::EtcdError;
 use crate::auth::{AuthCaller, AuthState, Call, permit};
 use crate::compaction_hashes::HashKv;
 use crate::counters::OperationCounts;
-use crate::engine::{Checkpoint, Direction, Space};
+use crate::engine::Checkpoint;
 use crate::error::StorageError;
 use crate::event::{EventLimits, RevisionEvents};
 use crate::hash;
@@ -34,7 +36,7 @@ use crate::range;
 use crate::read_error::ReadError;
 use crate::root::{AppliedState, Root};
 use crate::sizes::Sizes;
-use crate::types::{Digest, LeaseId, LogId, Revision};
+use crate::types::{Digest, LeaseId, LogId, MemberId, Revision};
 use crate::view::{View, ViewError};
 use export::{Export, ExportedHead, VisitChange};
 
@@ -263,24 +265,24 @@ impl Reader {
         export::with_export(&self.published, read)
     }
 
-    /// Reads about `bytes_max` of the history, so that the engine verifies its checksums. Returns
-    /// the `from` of the next part, or `None` at the end. The first `from` is empty.
-    ///
-    /// *Errors*: storage errors. Damage is recorded as for any other read.
-    pub fn verify_part(
-        &self,
-        from: &[u8],
-        bytes_max: usize,
-    ) -> Result<Option<Vec<u8>>, StorageError> {
-        let root = self.published.load_full();
-        let (mut next, mut bytes) = (None, 0);
-        let visit = &mut |name: &[u8], row: &[u8]| {
-            next = (bytes >= bytes_max).then(|| name.to_vec());
-            bytes += name.len() + row.len();
-            if next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        };
-        let scanned = root.engine.scan(Space::KeyValues, from, None, Direction::Ascending, visit);
-        scanned.inspect_err(|error| root.record_damage(error)).map(|()| next)
+    /// Returns the limits on clients. The pointer changes whenever they do.
+    pub fn client_limits(&self) -> Arc<Vec<ClientLimit>> {
+        Arc::clone(&self.published.load().controls.limits)
+    }
+
+    /// Returns the quotas with their usage, sorted by prefix.
+    pub fn quotas(&self) -> Arc<Vec<PrefixQuota>> {
+        Arc::clone(&self.published.load().controls.quotas)
+    }
+
+    /// Returns the record of the latest repair.
+    pub fn repair(&self) -> Option<Repair> {
+        self.published.load().controls.repair.as_deref().cloned()
+    }
+
+    /// Returns whether the member has been removed from the cluster.
+    pub fn is_removed(&self, member: MemberId) -> bool {
+        self.published.load().removed.contains(&member)
     }
 
     /// Returns a lease, or `None` if it does not exist.

@@ -264,7 +264,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
         ]),
     ),
     ("socket2", Only(&["server", "raft_transport", "api_base", "apiserver", "programs", "engram"])),
-    ("ipnet", Only(&["cel_rules", "api_base", "registry", "controllers"])),
+    ("ipnet", Only(&["cel_rules", "api_base", "registry", "controllers", "server"])),
     ("prometheus", Only(&["instrumentation"])),
     ("uuid", Only(&["api_storage", "registry", "apiserver", "scheduler"])),
     ("url", Only(&["server", "api_base", "apiserver"])),

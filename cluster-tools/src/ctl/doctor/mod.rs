@@ -11,6 +11,7 @@ mod examination;
 mod finding;
 mod membership;
 mod replication;
+mod reported;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -24,12 +25,15 @@ use super::show::{self, Doc, MapBuilder};
 use crate::ToolError;
 use examination::Examination;
 use finding::{DoctorVerdict, Finding};
+pub use reported::examine;
+
+const CERTIFICATE_DAYS: u32 = 30;
 
 /// Options of `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Warn about certificates that expire within this many days.
-    #[arg(long, default_value_t = 30)]
+    #[arg(long, default_value_t = CERTIFICATE_DAYS)]
     certificate_days: u32,
     /// Show only warnings and faults.
     #[arg(long, short)]

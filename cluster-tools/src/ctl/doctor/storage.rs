@@ -185,7 +185,9 @@ pub(super) fn check_alarms(examination: &Examination) -> Finding {
     }
     let each =
         raised.iter().map(|(kind, id)| format!("{kind} of {id:x} ({})", examination.name_of(*id)));
-    let next = if raised.iter().any(|(kind, _)| *kind == "CORRUPT") {
+    let next = if raised.iter().any(|(kind, _)| *kind == "REPAIR_FAILED") {
+        "engram ctl repair status"
+    } else if raised.iter().any(|(kind, _)| *kind == "CORRUPT") {
         "engram ctl endpoint hashkv --cluster, then `member replace` the one that differs"
     } else {
         "free space as the checks `space` and `quota` advise, then run `engram ctl alarm disarm`"

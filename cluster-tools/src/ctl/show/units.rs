@@ -24,6 +24,35 @@ pub(crate) fn bytes(size: u64) -> String {
     }
 }
 
+/// A flag's value that is not a size.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a size from 1 byte to 1 EB; write it like 4096, 500kB or 1.5GiB")]
+pub(crate) struct InvalidSize(String);
+
+/// Parses a size with an optional unit, in any letter case: `500kB`, `10M`, `1.5 GiB`.
+pub(crate) fn parse_bytes(text: &str) -> Result<u64, InvalidSize> {
+    let lower = text.trim().to_lowercase();
+    let lower = lower.trim_end_matches("/s");
+    let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
+    let factor = match unit.strip_suffix('b').unwrap_or(unit).as_bytes() {
+        [] => Some(1.0),
+        [letter, rest @ ..] if matches!(rest, [] | b"i") => {
+            let base: f64 = if rest.is_empty() { 1000.0 } else { 1024.0 };
+            b"kmgt"
+                .iter()
+                .zip(1..)
+                .find(|(known, _)| *known == letter)
+                .map(|(_, power)| base.powi(power))
+        }
+        _ => None,
+    };
+    let size =
+        factor.zip(number.trim().parse::<f64>().ok()).map(|(factor, number)| factor * number);
+    size.filter(|size| (1.0..1e18).contains(size))
+        .map(|size| size.round() as u64)
+        .ok_or_else(|| InvalidSize(text.to_owned()))
+}
+
 /// A flag's value that is not a duration of zero or more.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not a duration; write it like 500ms, 5s or 1m30s")]
@@ -72,6 +101,18 @@ mod tests {
         }
         for bad in ["", "5", "s", "5x", "-1s", "1e9s", "..s", "99999999999999999999h"] {
             assert!(parse_duration(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_parsed_in_any_usual_spelling() {
+        for (text, size) in
+            [("7", 7), ("7B", 7), (" 2 KB", 2000), ("1.5Mi", 3 << 19), ("1gib", 1 << 30)]
+        {
+            assert_eq!(super::parse_bytes(text), Ok(size));
+        }
+        for text in ["", "0", "-1", "MB", "1x", "1kk", "inf", "1ib", "1,5MB", "9999999TB"] {
+            assert!(super::parse_bytes(text).is_err(), "{text}");
         }
     }
 }

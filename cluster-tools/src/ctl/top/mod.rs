@@ -6,12 +6,15 @@
 //! Must not know: how a member is queried.
 
 mod layout;
+mod load;
 mod screen;
 mod statistics;
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
+use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -20,6 +23,7 @@ use super::global::Global;
 use super::observe::{self, Sample};
 use super::show::units::parse_duration;
 use crate::ToolError;
+use load::LoadView;
 use statistics::TopStats;
 
 /// Options of `top`.
@@ -31,6 +35,14 @@ pub(crate) struct Top {
     /// The interval between refreshes.
     #[arg(long, default_value = "1s", value_parser = parse_duration)]
     interval: Duration,
+    /// Show the load by user, certificate, address, prefix or key; the largest prefixes (size); the
+    /// slowest requests (slowest); or the load of Kubernetes by kubernetes-user, resource or
+    /// namespace.
+    #[arg(long, ignore_case = true, hide_possible_values = true)]
+    by: Option<LoadView>,
+    /// With --by size, show the largest prefixes below this one.
+    #[arg(long, value_name = "PREFIX")]
+    under: Option<OsString>,
 }
 
 /// The shortest refresh interval. Polling more often would itself put load on the cluster.
@@ -44,7 +56,14 @@ pub(crate) async fn run(global: &Global, top: Top) -> Result<(), ToolError> {
     with_short_timeout.command_timeout = global.command_timeout.min(Duration::from_secs(2));
     with_short_timeout.dialing.request_timeout = Some(with_short_timeout.command_timeout);
     let wants_once = top.once || !std::io::IsTerminal::is_terminal(&std::io::stdout());
-    if wants_once {
+    if top.under.is_some() && top.by != Some(LoadView::Size) {
+        return Err(ToolError::Usage("--under needs --by size".to_owned()));
+    }
+    if let Some(view) = top.by {
+        // Measuring the sizes is too much work to repeat every second.
+        let interval = (!wants_once && view != LoadView::Size).then_some(interval);
+        show_load(global, view, top.under.unwrap_or_default().as_encoded_bytes(), interval).await
+    } else if wants_once {
         print_once(&with_short_timeout, interval).await
     } else {
         run_live(&with_short_timeout, interval).await
@@ -92,13 +111,33 @@ async fn sample_cluster(global: &Global) -> Result<(Vec<Sample>, Vec<String>), T
     Ok((samples, notes))
 }
 
+async fn show_load(
+    global: &Global,
+    view: LoadView,
+    prefix: &[u8],
+    interval: Option<Duration>,
+) -> Result<(), ToolError> {
+    let mut client = super::admin::connect(global).await?;
+    let load::LoadPage { text, document } = load::fetch(&mut client, view, prefix).await?;
+    let Some(interval) = interval.filter(|_| global.output.is_table()) else {
+        return global.output.show(|| document, || text.clone().into(), || text.clone());
+    };
+    run_on_terminal(async |terminal| {
+        loop {
+            match load::fetch(&mut client, view, prefix).await {
+                Ok(page) => terminal.draw(|frame| screen::draw_table(frame, &page.text))?,
+                Err(error) => {
+                    terminal.draw(|frame| screen::draw_error(frame, &error.to_string()))?
+                }
+            };
+            tokio::time::sleep(interval).await;
+        }
+    })
+    .await
+}
+
 async fn run_live(global: &Global, interval: Duration) -> Result<(), ToolError> {
-    let (mut interrupt, mut terminate) =
-        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    // This takes over the terminal. ratatui restores it on a panic too.
-    let mut terminal = ratatui::try_init()?;
-    let mut keys = spawn_quit_key_reader();
-    let outcome = async {
+    run_on_terminal(async |terminal| {
         let mut before: Option<Vec<Sample>> = None;
         loop {
             match sample_cluster(global).await {
@@ -113,9 +152,21 @@ async fn run_live(global: &Global, interval: Duration) -> Result<(), ToolError> 
             }
             tokio::time::sleep(interval).await;
         }
-    };
+    })
+    .await
+}
+
+/// Runs `draw` on the whole terminal, until the user quits.
+async fn run_on_terminal(
+    draw: impl AsyncFnOnce(&mut DefaultTerminal) -> Result<(), ToolError>,
+) -> Result<(), ToolError> {
+    let (mut interrupt, mut terminate) =
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    // This takes over the terminal. ratatui restores it on a panic too.
+    let mut terminal = ratatui::try_init()?;
+    let mut keys = spawn_quit_key_reader();
     let outcome = tokio::select! {
-        result = outcome => result,
+        result = draw(&mut terminal) => result,
         _ = keys.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
         _ = terminate.recv() => Ok(()),

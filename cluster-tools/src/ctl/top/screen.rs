@@ -21,6 +21,14 @@ pub(super) fn draw(frame: &mut Frame<'_>, stats: &TopStats) {
     frame.render_widget(Paragraph::new(lines.collect::<Vec<_>>()), area);
 }
 
+/// Draws as many lines of a table as fit.
+pub(super) fn draw_table(frame: &mut Frame<'_>, text: &str) {
+    let lines =
+        text.lines().take(usize::from(frame.area().height).saturating_sub(1)).map(Line::raw);
+    let lines = lines.chain([Line::styled(KEYS, style(LineStyle::Hint))]);
+    frame.render_widget(Paragraph::new(lines.collect::<Vec<_>>()), frame.area());
+}
+
 /// Draws the error that is shown when no member responds.
 pub(super) fn draw_error(frame: &mut Frame<'_>, error: &str) {
     let error = Line::styled(error.to_owned(), style(LineStyle::Fault));

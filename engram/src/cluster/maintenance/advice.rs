@@ -60,6 +60,7 @@ fn describe_server(
              on a new machine `engram cluster join {url} --replace {name} --token TOKEN`."
         ),
         (_, "down", None) => format!("{name} is down: {cause}."),
+        (_, "unknown", _) if !contact.has_survived() => format!("{name} cannot serve: {cause}."),
         (_, "unknown", _) => format!("{name} runs, but does not report its state: {cause}."),
         (_, "no-leader", Some(_)) => format!(
             "{name} does not hear the leader: check the firewall for {}.",
@@ -79,13 +80,13 @@ fn describe_server(
 
 fn describe_lost_quorum(survey: &Survey) -> String {
     let (running, needed) =
-        (survey.voters().filter(|it| it.is_running).count(), majority(survey.roster.voters));
+        (survey.voters().filter(|it| it.has_survived()).count(), majority(survey.roster.voters));
     if running >= needed {
         return "Enough servers run, but they have no leader. If that lasts, check the clocks and \
                 the connections between the peer ports."
             .to_owned();
     }
-    let down = join_names(survey.voters().filter(|it| !it.is_running).map(|it| &it.server));
+    let down = join_names(survey.voters().filter(|it| !it.has_survived()).map(|it| &it.server));
     let logs = survey.voters().filter_map(|it| Some((it.report()?.last_entry, &it.server.name)));
     let repair = match logs.max() {
         Some((_, best)) => format!(

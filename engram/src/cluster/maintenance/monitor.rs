@@ -6,7 +6,6 @@
 
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -44,10 +43,10 @@ impl PauseRequested {
     /// Replaces this process with a new run of the server, which first waits for the command.
     /// Returns only if that fails.
     pub(crate) fn restart(&self) -> std::io::Error {
-        // The binary's path is gone if a package upgrade has replaced the file.
-        let program = std::env::current_exe().ok().filter(|path| path.exists());
-        let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
-        command.args(["cluster", "run", "--data-dir"]).arg(&self.0).exec()
+        crate::server::repair::own_program()
+            .args(["cluster", "run", "--data-dir"])
+            .arg(&self.0)
+            .exec()
     }
 }
 

@@ -77,7 +77,7 @@ async fn survey_survivors(local: &LocalServer) -> Result<Survey> {
     let began = Instant::now();
     loop {
         let survey = Survey::collect(local).await?;
-        let is_complete = survey.voters().all(|it| !it.is_running || it.reply.is_ok());
+        let is_complete = survey.voters().all(|it| !it.has_survived() || it.reply.is_ok());
         if is_complete || began.elapsed() > OPENING_TIMEOUT {
             return Ok(survey);
         }
@@ -104,7 +104,7 @@ fn check(local: &LocalServer, survey: &Survey) -> Result<String> {
         bail!("{} has been recovered or restored already: join it, or stop it first", server.name);
     }
     let others: Vec<_> =
-        survey.voters().filter(|it| it.is_running && it.server.id != own.id).collect();
+        survey.voters().filter(|it| it.has_survived() && it.server.id != own.id).collect();
     let (alive, voters) =
         (others.len() + usize::from(is_voter(local, survey)), survey.roster.voters);
     ensure!(
@@ -145,7 +145,7 @@ fn read_last_entry(local: &LocalServer, survey: &Survey) -> Result<(u64, u64)> {
 fn describe_plan(local: &LocalServer, survey: &Survey) -> Vec<String> {
     let own = &local.state.server;
     let others = join_names(survey.roster.records().filter(|it| it.id != own.id));
-    let silent = survey.voters().filter(|it| !it.is_running && it.server.id != own.id);
+    let silent = survey.voters().filter(|it| !it.has_survived() && it.server.id != own.id);
     let silent = join_names(silent.map(|it| &it.server));
     vec![
         format!("Make {} the only server, and keep a copy of its present data.", own.name),

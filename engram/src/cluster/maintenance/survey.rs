@@ -1,11 +1,11 @@
 //! Asks every server for its state. This needs neither a quorum nor a running local server.
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use controllers::joining::ClusterApi;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
-use server::Member;
 use server::version::ENGRAM_VERSION;
+use server::{Member, RepairProgress};
 use tokio::time::timeout;
 
 use super::roster::{Roster, RosterEntry};
@@ -17,6 +17,7 @@ use crate::cluster::{keys, probe};
 
 /// The management call that returns a [`ServerReport`].
 pub(crate) const CALL: &str = "v1/report";
+const AWAITS_REPAIR: &str = "it waits for a repair";
 
 /// The state of a running server.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -45,6 +46,9 @@ pub(crate) struct ServerReport {
 
 /// Serves [`CALL`].
 pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
+    if let RepairProgress::Waiting(details) = &*context.repair.borrow() {
+        bail!("{AWAITS_REPAIR} ({details})");
+    }
     let member = context.member.get().context("it is still opening its data")?;
     let (folder, leadership) = (&context.local.folder.0, member.leadership());
     let last = member.consensus().last_log_id().max(member.reader().applied());
@@ -131,6 +135,11 @@ impl Contact {
     /// Returns the report, if it comes from the expected server.
     pub(super) fn report(&self) -> Option<&ServerReport> {
         self.reply.as_ref().ok().filter(|_| self.is_running)
+    }
+
+    /// Returns whether the server runs, and has data with which it can be part of a quorum.
+    pub(super) fn has_survived(&self) -> bool {
+        self.is_running && !self.reply.as_ref().is_err_and(|cause| cause.contains(AWAITS_REPAIR))
     }
 
     /// Returns whether the server is part of a quorum, and serves clients.

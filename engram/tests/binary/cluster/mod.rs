@@ -5,6 +5,7 @@ mod keys;
 mod maintenance;
 mod manifests;
 mod rejections;
+mod repair;
 mod rig;
 mod security;
 mod settings;

@@ -120,8 +120,9 @@ async fn connection(
     }
 }
 
-/// Waits behind the tasks in the runtime's shared queue, which include the writes that the store has
-/// confirmed. A wake-up from another thread joins that queue, whereas `yield_now` would overtake it.
+/// Waits behind the tasks in the runtime's shared queue, which include the writes that the store
+/// has confirmed. A wake-up from another thread joins that queue, whereas `yield_now` would
+/// overtake it.
 async fn take_turn(turns: &Semaphore) {
     let _turn = turns.acquire().await;
     drop(tokio::task::spawn_blocking(|| ()).await);

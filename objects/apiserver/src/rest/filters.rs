@@ -28,6 +28,7 @@ use super::body::RequestBody;
 use super::completion::EarlyResponse;
 use super::inflight::{self, InflightPermit};
 use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
+use super::load::RequestLoad;
 use super::metrics::{AbandonGuard, AlreadyCounted, GaugeGuard, Labels};
 use super::request_info::{self, RequestInfo};
 use super::response::{self, HttpResponse};
@@ -134,7 +135,10 @@ impl ApiState {
             let took = (!notes.is_dropped).then(|| began.elapsed());
             self.metrics.record_request(&notes.labels, response.status(), took);
         }
-        response::compress(response, &accept_encoding).await
+        if let Some(load) = notes.load {
+            load.record(&self.usage, &response, began.elapsed());
+        }
+        response::compress(response, &accept_encoding)
     }
 
     /// Returns the user who sent the request. *Errors*: 401, which is audited.
@@ -241,6 +245,7 @@ impl ApiState {
             record.set_decision(decision.is_ok(), reason);
         }
         notes.class = self.seats.classify(info);
+        notes.load = Some(RequestLoad::of(info));
         decision.map_err(|it| response::from_authorization_error(&it, info.error_form()).into())
     }
 
@@ -335,6 +340,7 @@ struct RequestNotes {
     /// The audit ID.
     id: String,
     labels: Labels,
+    load: Option<RequestLoad>,
     record: Option<Record>,
     class: Option<Arc<RequestClass>>,
     is_impersonated: bool,

@@ -28,6 +28,7 @@ mod inflight;
 mod large;
 mod limits;
 mod lists;
+pub(crate) mod load;
 mod metrics;
 mod negotiate;
 mod pages;

@@ -30,6 +30,7 @@ pub(crate) async fn handle(
     let documents = state.documents.current(&state.registry);
     match segments {
         ["version"] => version(info),
+        ["debug", "load"] => plain(info, Some(super::load::document(&state.usage))),
         [".well-known", "openid-configuration"] => {
             let page = state.registry.issuer().and_then(|it| it.configuration(&state.address));
             serve_issuer_document(info, "application/json", page)

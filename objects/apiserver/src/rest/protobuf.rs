@@ -270,7 +270,8 @@ mod tests {
     fn large_list_is_sent_in_small_chunks_of_the_announced_length() {
         let head = TypeHead { api_version: "v1".to_owned(), kind: "PodList".to_owned() };
         for count in [0, 8, 500] {
-            let list = head.list(&serde_json::json!({}), vec![vec![7; 9000].into(); count]).unwrap();
+            let list =
+                head.list(&serde_json::json!({}), vec![vec![7; 9000].into(); count]).unwrap();
             let chunks = list.to_vec();
             assert!(chunks.iter().all(|chunk| chunk.len() < 2 * CHUNK_BYTES));
             let bytes = chunks.concat();

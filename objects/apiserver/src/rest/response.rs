@@ -1,7 +1,7 @@
 //! HTTP responses, whose body is a single chunk, a list of chunks or a stream.
 //!
 //! Invariant: cached objects are sent as the cached bytes; they are copied into one buffer only for
-//! human-readable output (`pretty`, YAML) or for compression.
+//! human-readable output (`pretty`, YAML).
 
 use std::collections::VecDeque;
 use std::io::{self, Write as _};
@@ -25,6 +25,8 @@ use super::{protobuf, yaml};
 
 /// The size in bytes above which a response is compressed. Compat: the same as in kube-apiserver.
 const COMPRESS_FROM_BYTES: u64 = 128 * 1024;
+/// The amount of a response that is compressed before the client has to read it.
+const COMPRESSED_PART_BYTES: usize = 256 * 1024;
 
 type Chunks = Pin<Box<dyn Stream<Item = io::Result<Bytes>> + Send>>;
 
@@ -302,7 +304,7 @@ pub(crate) fn header(response: &mut HttpResponse, name: HeaderName, value: &str)
 }
 
 /// Compresses a large response if the client accepts gzip.
-pub(crate) async fn compress(response: HttpResponse, accept_encoding: &str) -> HttpResponse {
+pub(crate) fn compress(response: HttpResponse, accept_encoding: &str) -> HttpResponse {
     let accepts_gzip = accept_encoding.split(',').any(|one| one.trim().starts_with("gzip"));
     let large = response.body().size_hint().lower() > COMPRESS_FROM_BYTES;
     let (mut head, body) = response.into_parts();
@@ -311,22 +313,47 @@ pub(crate) async fn compress(response: HttpResponse, accept_encoding: &str) -> H
         Content::List(list) if accepts_gzip && large => list,
         other => return Response::from_parts(head, Body(other)),
     };
-    // Compressing a list of ten thousand objects is slow, so keep it off the threads that serve
-    // requests.
-    let compressed = tokio::task::spawn_blocking(move || gzip(pieces)).await;
-    let Ok(Ok(bytes)) = compressed else {
-        head.status = StatusCode::INTERNAL_SERVER_ERROR;
-        return Response::from_parts(head, Body::empty());
-    };
     head.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     head.headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
-    Response::from_parts(head, bytes.into())
+    Response::from_parts(head, gzip(pieces))
 }
 
-fn gzip(pieces: impl Iterator<Item = Bytes>) -> std::io::Result<Bytes> {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    for piece in pieces {
-        encoder.write_all(&piece)?;
+/// Compresses a body as fast as the client reads it, off the threads that serve requests.
+fn gzip(pieces: impl Iterator<Item = Bytes> + Send + 'static) -> Body {
+    let encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    Body::fallible(stream::try_unfold(Some((pieces, encoder)), |rest| async {
+        let Some((mut pieces, mut encoder)) = rest else { return Ok(None) };
+        let compress_part = move || {
+            while encoder.get_ref().len() < COMPRESSED_PART_BYTES {
+                match pieces.next() {
+                    Some(piece) => encoder.write_all(&piece)?,
+                    None => return Ok(Some((encoder.finish()?.into(), None))),
+                }
+            }
+            Ok(Some((std::mem::take(encoder.get_mut()).into(), Some((pieces, encoder)))))
+        };
+        tokio::task::spawn_blocking(compress_part).await?
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn large_response_is_compressed_in_bounded_parts() {
+        let lines = Vec::from_iter((0..300_000_u64).map(|number| format!("{}\n", number.pow(3))));
+        let body = Body::pieces(lines.chunks(100).map(|lines| lines.concat().into()));
+        let (mut body, mut compressed) =
+            (compress(Response::new(body), "gzip").into_body(), Vec::new());
+        while let Some(frame) = body.frame().await {
+            let part = frame.unwrap().into_data().unwrap();
+            assert!(part.len() < 2 * COMPRESSED_PART_BYTES);
+            compressed.extend(part);
+        }
+        let text = io::read_to_string(flate2::read::GzDecoder::new(&compressed[..])).unwrap();
+        assert!(text == lines.concat());
     }
-    Ok(encoder.finish()?.into())
 }

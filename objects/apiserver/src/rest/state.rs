@@ -30,6 +30,7 @@ pub(crate) struct ApiState {
     pub(crate) large: super::LargeRequests,
     pub(crate) health: Health,
     pub(crate) metrics: ApiMetrics,
+    pub(crate) usage: Arc<usage::UsageTracker>,
     pub(crate) certificates: super::CertificateExpiries,
     pub(crate) audit: Option<Arc<AuditLog>>,
     pub(crate) seats: InflightLimits,

@@ -18,6 +18,7 @@ use schema::typed::normalize;
 use serde_json::json;
 
 use super::draining::WatchExit;
+use super::load::RequestLoad;
 use super::metrics::GaugeGuard;
 use super::negotiate::{Encoding, ResponseForm, ResponseShape};
 use super::protobuf::{self, CachedEncoder};
@@ -69,9 +70,11 @@ pub(crate) async fn handle(
     if let Some(upgrade) = websocket::upgrade_of(info) {
         let events =
             stream::unfold(lines, |mut lines| async { Some((lines.next_line().await?, lines)) });
+        let events = RequestLoad::of(info).meter_watch(&state.usage, events);
         return Ok(websocket::serve_watch(info, upgrade, form.encoding, events.boxed()));
     }
-    Ok(response::typed(StatusCode::OK, media, Body::stream(lines.stream())))
+    let events = RequestLoad::of(info).meter_watch(&state.usage, lines.stream());
+    Ok(response::typed(StatusCode::OK, media, Body::stream(events)))
 }
 
 struct WatchLines {

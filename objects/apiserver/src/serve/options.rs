@@ -95,6 +95,8 @@ pub struct Options {
     /// that misses three heartbeats leaves the `kubernetes` Service, so all servers need the same
     /// value. `None` keeps kube-apiserver's timing.
     pub heartbeat: Option<Duration>,
+    /// The load tables, which a store member in this process can include in its reports.
+    pub usage: Arc<usage::UsageTracker>,
     /// Additional names and addresses for the serving certificate.
     pub names: Vec<String>,
     /// The path of the administrator's kubeconfig. If it is set, the controllers' kubeconfig is
@@ -161,6 +163,7 @@ impl Options {
             advertise: None,
             advertise_port: None,
             heartbeat: None,
+            usage: crate::rest::load::new_tracker(),
             names: Vec::new(),
             kubeconfig: None,
             fairness: true,

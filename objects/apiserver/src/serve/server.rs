@@ -150,6 +150,7 @@ pub fn serve_connections(
         authorizers: Arc::clone(&authorization.authorizers),
         health: health.clone(),
         metrics: ApiMetrics::new(),
+        usage: options.usage,
         audit: options.audit,
         seats,
         address: advertised_address(options.advertise, public),

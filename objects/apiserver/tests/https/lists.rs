@@ -63,3 +63,16 @@ async fn a_list_in_another_version_is_sent_in_protobuf() {
         }
     }
 }
+
+#[tokio::test]
+async fn load_of_a_list_is_counted_by_user_resource_and_namespace() {
+    let server = TestServer::new(|_| {}).await;
+    server.get(AUTOSCALERS).await;
+    let load = server.get("/debug/load").await.json();
+    for (at, name) in
+        ["joe", "horizontalpodautoscalers.autoscaling", "default"].into_iter().enumerate()
+    {
+        let field = |name| load.pointer(&format!("/tables/{at}/rows/0/{name}")).expect("a field");
+        assert!(field("name") == name && field("sent_bytes_per_minute") != 0, "{load}");
+    }
+}

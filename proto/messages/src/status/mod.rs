@@ -4,6 +4,8 @@
 //! its message and not by its code. A row never changes, because a message may be part of the
 //! replicated state.
 //!
+//! The last rows are Engram's own, and occur only if an operator uses limits.
+//!
 //! Compat: etcd returns `NotEnoughStartedMembers` and `TooManyRequests` with the code Unknown on
 //! the wire, because it maps them to its client-side form. This table has the published codes;
 //! clients match on the message and see no difference.

@@ -180,6 +180,18 @@ table! {
     Canceled, Cancelled, "request canceled";
     /// The caller's deadline passed.
     DeadlineExceeded, DeadlineExceeded, "context deadline exceeded";
+    /// Engram only: the write would exceed the quota of a prefix.
+    PrefixQuotaExceeded, ResourceExhausted, "prefix quota exceeded";
+    /// Engram only: the call has waited too long for its rate limit.
+    RateLimitExceeded, ResourceExhausted, "rate limit exceeded";
+    /// Engram only: an operator has blocked the user or the address.
+    ClientBlocked, PermissionDenied, "client is blocked";
+    /// Engram only: there is no such limit or quota to remove.
+    LimitNotFound, NotFound, "limit or quota not found";
+    /// Engram only: no further limit or quota can be added.
+    TooManyLimits, FailedPrecondition, "at most 256 limits and 256 quotas are allowed";
+    /// Engram only: measuring the prefix would pause writes for too long.
+    PrefixTooLarge, FailedPrecondition, "a new quota cannot cover more than a million keys";
 }
 
 impl std::fmt::Display for EtcdError {

@@ -79,7 +79,8 @@ async fn probe_leaders(core: &Core, position: usize) {
 /// Returns whether `member` responds on `lane` within `timeout`.
 async fn can_call(core: &Core, member: MemberId, lane: Lane, timeout: Duration) -> bool {
     let Some(peer) = core.peer(member, lane) else { return false };
-    let request = peer::HelloRequest { header: Some(core.identity.header_to(member)) };
+    let request =
+        peer::HelloRequest { header: Some(core.identity.header_to(member)), inquiry: None };
     let response = tokio::time::timeout(timeout, peer.hello(request)).await;
     matches!(response, Ok(Ok(response)) if response.member_id == member.0)
 }

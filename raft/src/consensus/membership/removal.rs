@@ -99,7 +99,7 @@ async fn is_removed(core: &Core) -> bool {
     let requests = peers(core, own).into_iter().map(|peer_urls| {
         let address = PeerAddress { member_id: MemberId(0), peer_urls };
         let peer = core.transport.peer(&address, Lane::Requests);
-        let request = HelloRequest { header: Some(header.clone()) };
+        let request = HelloRequest { header: Some(header.clone()), inquiry: None };
         async move { tokio::time::timeout(RESPONSE_TIMEOUT, peer.hello(request)).await.ok()?.ok() }
     });
     // The first response that proves the removal is enough, so a dead peer does not delay the

@@ -26,7 +26,8 @@ impl MemberSurvey {
         let lease = core.config.timing.lease();
         let requests = recently_heard_members(core, lease).into_iter().filter_map(|member| {
             let peer = core.peer(member, Lane::Requests)?;
-            let request = HelloRequest { header: Some(core.identity.header_to(member)) };
+            let request =
+                HelloRequest { header: Some(core.identity.header_to(member)), inquiry: None };
             Some(async move {
                 let response = tokio::time::timeout(lease, peer.hello(request)).await;
                 Some((member.0, response.ok()?.ok()?))

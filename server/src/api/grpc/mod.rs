@@ -6,3 +6,4 @@ mod health_list;
 pub(crate) mod response;
 pub(crate) mod router;
 mod service_table;
+mod throttle;

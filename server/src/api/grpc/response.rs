@@ -15,6 +15,7 @@ use tonic::body::Body;
 use super::call::CallInProgress;
 use super::grpc_go::{self, GRPC_MESSAGE, GRPC_STATUS};
 use crate::api::services::LongResponse;
+use crate::api::services::status::status;
 use crate::methods::CallType;
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = Result<T, Infallible>> + Send>>;
@@ -67,7 +68,16 @@ impl Future for DispatchFuture {
                 plain(std::task::ready!(response_future.as_mut().poll(context))?)
             }
             DispatchFuture::Grpc { response_future, call, deadline } => {
-                let response = match response_future.as_mut().poll(context) {
+                let polled = match call
+                    .as_mut()
+                    .expect("not polled after completion")
+                    .poll_limits(context)
+                {
+                    Poll::Ready(Ok(())) => response_future.as_mut().poll(context),
+                    Poll::Ready(Err(error)) => Poll::Ready(Ok(status(error).into_http())),
+                    Poll::Pending => Poll::Pending,
+                };
+                let response = match polled {
                     Poll::Ready(response) => response?,
                     Poll::Pending if deadline.is_some_and(|by| by <= Instant::now()) => {
                         grpc_go::deadline_exceeded().into_http()
@@ -136,10 +146,15 @@ impl MeteredBody {
         if let Some(piece) = self.long.as_mut().and_then(|long| long.next()) {
             return Poll::Ready(Some(Ok(Frame::data(piece))));
         }
-        let next = loop {
-            match Pin::new(&mut self.body).poll_frame(context) {
-                Poll::Ready(Some(Ok(frame))) if self.long.is_some() && frame.is_data() => {}
-                next => break next,
+        let stream = self.call.as_mut().filter(|call| call.call_type() != CallType::Unary);
+        let next = match stream.map(|call| call.poll_limits(context)) {
+            None | Some(Poll::Ready(Ok(()))) => self.poll_body(context),
+            Some(Poll::Pending) => Poll::Pending,
+            Some(Poll::Ready(Err(error))) => {
+                let mut trailers = HeaderMap::new();
+                self.body = Body::empty();
+                let added = status(error).add_header(&mut trailers);
+                Poll::Ready(Some(added.map(|()| Frame::trailers(trailers))))
             }
         };
         let is_over = |until: &mut Pin<Box<Sleep>>| until.as_mut().poll(context).is_ready();
@@ -148,6 +163,19 @@ impl MeteredBody {
             return Poll::Ready(Some(Ok(Frame::trailers(grpc_go::deadline_exceeded_trailers()))));
         }
         next
+    }
+
+    fn poll_body(&mut self, context: &mut Context<'_>) -> Poll<NextFrame> {
+        loop {
+            match Pin::new(&mut self.body).poll_frame(context) {
+                Poll::Ready(Some(Ok(frame))) if self.long.is_some() && frame.is_data() => {}
+                Poll::Pending => {
+                    self.call.iter().for_each(CallInProgress::record_idle);
+                    return Poll::Pending;
+                }
+                next => return next,
+            }
+        }
     }
 }
 

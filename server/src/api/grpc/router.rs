@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Request};
 use proto::metadata;
 use proto::status::EtcdError;
 use tokio::time::Instant;
@@ -16,8 +16,9 @@ use tonic::body::Body;
 
 use super::call::CallInProgress;
 use super::grpc_go;
-use super::response::{DispatchFuture, MeteredBody};
+use super::response::DispatchFuture;
 use super::service_table::Services;
+use super::throttle::Throttle;
 use crate::api::connection_info::ConnectionInfo;
 use crate::api::services::status::status;
 use crate::api::services::stream_end::requires_leader;
@@ -67,15 +68,6 @@ impl GrpcRouter {
     ) -> DispatchFuture {
         self.0.grpc(request, timeout)
     }
-
-    /// Handles one gRPC call.
-    ///
-    /// *Cancellation*: dropping the future ends the call. The caller must enforce any timeout in
-    /// the headers.
-    pub(crate) async fn handle(&self, request: Request<Body>) -> Response<MeteredBody> {
-        let Ok(response_future) = self.0.grpc(request, None).await;
-        response_future
-    }
 }
 
 impl Grpc {
@@ -92,8 +84,7 @@ impl Grpc {
             let info = request.extensions().get::<ConnectionInfo>();
             spans.start(&request, info.and_then(|info| info.local))
         });
-        let mut call = CallInProgress::start(counts, self.member.config().slow_call, span);
-        call.attach(&mut request);
+        let mut call = CallInProgress::start(&self.member, counts, &mut request, span);
         // Compat: etcd checks for a learner first, even for health checks.
         if self.member.is_learner() && !counts.method.is_served_by_learners() {
             return DispatchFuture::rejected(status(EtcdError::NotSupportedForLearner), Some(call));
@@ -110,6 +101,7 @@ impl Grpc {
             let caller = Caller::from_headers(request.headers(), name.as_ref());
             request.extensions_mut().insert(caller);
         }
+        call.throttle = Throttle::new(&self.member, counts.method, request.extensions());
         let response_future = self.services.call(counts.method.service, request);
         DispatchFuture::Grpc { response_future, call: Some(call), deadline }
     }

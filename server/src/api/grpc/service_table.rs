@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
 
 use http::{Request, Response};
+use services::admin::admin_server::AdminServer;
 use services::etcdserverpb::{
     auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
     lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
@@ -17,6 +18,7 @@ use tonic::codegen::BoxFuture;
 use tonic_health::pb::health_server::HealthServer;
 use tower::Service as _;
 
+use crate::api::services::admin::AdminService;
 use crate::api::services::{
     AuthService, ClusterService, ElectionService, HealthService, KvService, LeaseService,
     LockService, MaintenanceService, WatchService,
@@ -36,6 +38,7 @@ pub(crate) struct Services {
     lock: LockServer<LockService>,
     election: ElectionServer<ElectionService>,
     health: HealthServer<HealthService>,
+    admin: AdminServer<AdminService>,
     member: Arc<Member>,
     reflection: LazyLock<Reflection>,
     reflection_alpha: LazyLock<Reflection>,
@@ -52,6 +55,7 @@ macro_rules! reflection {
         LazyLock::new(|| {
             let service = tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(services::DESCRIPTORS)
+                .register_encoded_file_descriptor_set(services::ADMIN_DESCRIPTORS)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
                 .$build()
                 .expect("the descriptors come from the same build");
@@ -86,6 +90,7 @@ impl Services {
             lock: bounded!(LockServer::new(LockService(member())), bytes_max),
             election: bounded!(ElectionServer::new(ElectionService(member())), bytes_max),
             health: bounded!(HealthServer::new(HealthService(member())), bytes_max),
+            admin: bounded!(AdminServer::new(AdminService::new(member())), bytes_max),
             member: member(),
             reflection: reflection!(build_v1),
             reflection_alpha: reflection!(build_v1alpha),
@@ -112,6 +117,7 @@ impl Services {
                 Box::pin(std::future::ready(Ok(super::health_list::list(serves))))
             }
             Service::Health => self.health.clone().call(request),
+            Service::Admin => self.admin.clone().call(request),
             Service::Reflection => (self.reflection)(request),
             Service::ReflectionAlpha => (self.reflection_alpha)(request),
         }

@@ -24,6 +24,7 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files![
     "api.js",
     "bytes.js",
+    "charts.js",
     "detail.js",
     "dom.js",
     "events.js",
@@ -32,14 +33,19 @@ const FILES: &[(&str, &str)] = files![
     "index.html",
     "keys.js",
     "kubernetes.js",
+    "load.js",
     "main.js",
+    "members.js",
     "objects.js",
     "overview.js",
     "paging.js",
     "protobuf.js",
     "route.js",
     "style.css",
+    "summary.js",
+    "tree.js",
     "watches.js",
+    "yaml.js",
 ];
 
 /// The Content Security Policy: only the console's own scripts run, they connect only to this
@@ -81,7 +87,7 @@ fn is_loopback(client: Option<SocketAddr>, host: &str) -> bool {
         && (host.eq_ignore_ascii_case("localhost") || address.is_ok_and(loops_back))
 }
 
-fn file(name: &str) -> Response {
+pub(super) fn file(name: &str) -> Response {
     let Some(&(_, content)) = FILES.iter().find(|(known, _)| *known == name) else {
         return plain_error(StatusCode::NOT_FOUND, "404 page not found");
     };

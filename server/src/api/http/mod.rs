@@ -8,9 +8,11 @@ mod debug;
 mod gateway;
 mod health;
 mod pages;
+mod remote_console;
 
 pub(crate) use access::Access;
 pub(crate) use gateway::Gateway;
 pub use gateway::{GATEWAY_PATHS, GatewayPath, fuzz_gateway};
 pub use health::ProbeCheck;
 pub(crate) use pages::{client_pages, metrics_pages, not_found};
+pub use remote_console::serve_remote_console;

@@ -37,7 +37,10 @@ pub(crate) fn client_pages(member: Arc<Member>, grpc: GrpcRouter) -> Router {
             .route("/debug/pprof/{page}", any(debug::page));
     }
     if config.enable_grpc_gateway {
-        let gateway = Gateway::new(grpc, config.max_request_bytes + REQUEST_OVERHEAD_BYTES);
+        let gateway = Gateway::new(
+            super::gateway::GatewayTarget::Member(grpc),
+            config.max_request_bytes + REQUEST_OVERHEAD_BYTES,
+        );
         let page = any(move |request: Request<Body>| async move { gateway.handle(request).await });
         for path in ["/v3/", "/v3/{*path}", "/v3beta/{*path}"] {
             router = router.route(path, page.clone());

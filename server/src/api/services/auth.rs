@@ -13,6 +13,7 @@ use store::auth::{AuthState, Call, ROOT};
 use tonic::{Request, Response, Status};
 
 use crate::member::Member;
+use crate::member::audit::actions;
 use crate::member::auth::{AuthChange, Caller, log_failed_login};
 use crate::member::error::ServeError;
 
@@ -119,8 +120,13 @@ auth_service! {
     ) -> Result<Response<pb::AuthenticateResponse>, Status> {
         let caller = Caller::from_request(&request);
         let pb::AuthenticateRequest { name, password } = request.into_inner();
-        let token = self.0.authenticate(name.clone(), password).await;
+        let entry = self.0.audit.begin(&caller, || actions::login(&name));
+        let token = entry.end(async {
+            self.0.admit_login(&caller, &name).await?;
+            self.0.authenticate(name.clone(), password).await
+        }.await);
         let token = token.inspect_err(|error| log_failed_login(&caller, &name, error))?;
+        caller.update_record(|record| record.set_user(&name.into()));
         Ok(Response::new(pb::AuthenticateResponse { header: Some(self.0.header()), token }))
     }
 

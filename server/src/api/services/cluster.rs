@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 
 use super::kv::mismatched_response;
 use super::status::status;
+use crate::member::audit::actions;
 use crate::member::auth::Caller;
 use crate::member::error::ServeError;
 use crate::member::{Member, membership};
@@ -25,8 +26,13 @@ impl ClusterService {
         request: Request<T>,
         wrap: fn(T) -> LeaderRequest,
     ) -> Result<LeaderResponse, Status> {
-        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
-        membership::change(&self.0, wrap(request.into_inner())).await.map_err(membership_status)
+        let (caller, request) = (Caller::from_request(&request), wrap(request.into_inner()));
+        let entry = self.0.audit.begin(&caller, || actions::membership(&request));
+        let changed = async {
+            self.0.authorize(&caller, Call::Administration).await?;
+            membership::change(&self.0, request).await
+        };
+        entry.end(changed.await).map_err(membership_status)
     }
 
     fn header(&self) -> Option<pb::ResponseHeader> {

@@ -18,6 +18,7 @@ use super::snapshot;
 use super::status::status;
 use crate::api::connection_info::ConnectionInfo;
 use crate::member::Member;
+use crate::member::audit::actions;
 use crate::member::auth::Caller;
 use crate::member::error::ServeError;
 use crate::version::{ETCD_VERSION, STORAGE_VERSION};
@@ -26,6 +27,15 @@ use crate::version::{ETCD_VERSION, STORAGE_VERSION};
 pub(crate) struct MaintenanceService(pub(crate) Arc<Member>);
 
 type Snapshots = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
+
+impl MaintenanceService {
+    /// Authorizes an operation on this member, and records in the audit log whether it may begin.
+    async fn authorize_audited(&self, caller: Caller, action: &str) -> Result<(), ServeError> {
+        let entry =
+            self.0.audit.begin(&caller, || actions::on_member(action, self.0.ids().member_id));
+        entry.end(self.0.authorize(&caller, Call::Administration).await.map(drop))
+    }
+}
 
 #[tonic::async_trait]
 impl Maintenance for MaintenanceService {
@@ -54,12 +64,12 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
+        self.authorize_audited(Caller::from_request(&request), "defragment").await?;
         tracing::info!("starting defragment");
-        let stops_grpc = self.0.config().gates.stops_grpc_on_defrag();
-        let _not_serving = stops_grpc.then(|| NotServingGuard::begin(&self.0));
         // Rows that a compaction has not removed yet would be written again.
         self.0.wait_physically_compacted(self.0.reader().compacted_revision()).await?;
+        let stops_grpc = self.0.config().gates.stops_grpc_on_defrag();
+        let _not_serving = stops_grpc.then(|| NotServingGuard::begin(&self.0));
         self.0.read_blocking(|reader| reader.reclaim()).await.map_err(ServeError::from)?;
         tracing::info!("finished defragment");
         // Compat: etcd's response has no header.
@@ -99,7 +109,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Snapshots>, Status> {
-        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
+        self.authorize_audited(Caller::from_request(&request), "snapshot").await?;
         let info = request.extensions().get::<ConnectionInfo>();
         let in_flight = info.map(|info| info.large_responses.begin());
         let pieces = snapshot::stream(&self.0).await?.map(move |piece| {
@@ -113,7 +123,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
+        self.authorize_audited(Caller::from_request(&request), "move-leader").await?;
         let target = MemberId(request.into_inner().target_id);
         if !self.0.leadership().is_leader {
             return Err(status(EtcdError::NotLeader));
@@ -136,7 +146,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        self.0.authorize(&Caller::from_request(&request), Call::Administration).await?;
+        self.authorize_audited(Caller::from_request(&request), "downgrade").await?;
         super::downgrade::downgrade(&self.0, request.get_ref()).await.map(Response::new)
     }
 }
@@ -172,7 +182,7 @@ fn transfer_error_status(error: TransferError) -> Status {
     }
 }
 
-fn member_status(member: &Member) -> pb::StatusResponse {
+pub(super) fn member_status(member: &Member) -> pb::StatusResponse {
     let leadership = member.leadership();
     let raft = member.consensus().metrics();
     let sizes = member.reader().sizes();
@@ -181,6 +191,8 @@ fn member_status(member: &Member) -> pb::StatusResponse {
         errors.push(EtcdError::NoLeader.message().to_owned());
     }
     errors.extend(member.reader().alarms().iter().map(alarm_text));
+    let failed = member.failed_repair();
+    errors.extend(failed.map(|it| format!("memberID:{} alarm:REPAIR_FAILED", it.new_id)));
     errors.extend(member.storage_fault().map(|fault| format!("storage: {fault}")));
     pb::StatusResponse {
         header: Some(member.header()),

@@ -3,6 +3,7 @@
 //! Invariant: a handler validates the request, calls the member and fills in the header; it keeps
 //! no state. Must not know: how the member reaches consensus or where state is stored.
 
+pub(crate) mod admin;
 mod auth;
 mod cluster;
 mod coordination;

@@ -16,6 +16,7 @@ impl From<ServeError> for Status {
             ServeError::Etcd(error) => status(error),
             ServeError::Unknown(text) => Status::unknown(text),
             ServeError::Unimplemented(text) => Status::unimplemented(text),
+            ServeError::Precondition(text) => Status::failed_precondition(text),
             ServeError::Storage(text) => Status::internal(text),
         }
     }

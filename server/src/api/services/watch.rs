@@ -248,6 +248,11 @@ async fn authorize_watch(
         return Ok(());
     }
     let identity = member.authorize(caller, watch_call(create)).await?;
+    if let Some(record) = caller.record() {
+        // The record outlives the request, and must not keep the connection's buffer alive.
+        record.set_keys(&create.key.to_vec().into(), &create.range_end.to_vec().into());
+        member.admit_watch(record).await;
+    }
     // The owner is set only here, so this cannot fail.
     let _first = owner.set(caller.owner(identity));
     Ok(())

@@ -55,6 +55,14 @@ impl AuthChange {
         Self { action, user: user.map(escape_for_log), role: role.map(escape_for_log), permission }
     }
 
+    /// Describes the change for the audit log.
+    pub(crate) fn describe(&self) -> serde_json::Value {
+        let Self { action, user, role, permission } = self;
+        serde_json::json!({
+            "action": "auth", "change": action, "name": user, "role": role, "permission": permission
+        })
+    }
+
     /// Logs the outcome of the change. After a timeout, the change may still have been applied.
     pub(crate) fn log(&self, caller: &Caller, error: Option<&ServeError>) {
         let Self { action, user, role, permission } = self;

@@ -45,13 +45,6 @@ impl Member {
             return Ok(CallerIdentity::default());
         }
         let user = self.user(caller).await?;
-        if let (
-            Some(record),
-            User::Named(name) | User::Claimed(TokenClaims { username: name, .. }),
-        ) = (caller.record(), &user)
-        {
-            record.set_user(name);
-        }
         let mut identity = self.check_permission(user, &call)?;
         // A change to any user fails the calls in flight, and only clients with a token retry them.
         // Root's certificate, which API servers use, cannot lose its permissions.
@@ -125,12 +118,23 @@ impl Member {
         }
     }
 
-    async fn user(&self, caller: &Caller) -> Result<User, ServeError> {
-        match caller.credential() {
-            CallerCredential::Member | CallerCredential::Anonymous => Ok(User::Anonymous),
-            CallerCredential::CommonName(name) => Ok(User::Named(Arc::clone(name))),
-            CallerCredential::Token(value) => self.user_of_token(text_of(value)?).await,
+    /// Writes the caller's user into the call's record, if the credentials are valid.
+    pub(crate) async fn identify(&self, caller: &Caller) {
+        if self.reader().auth_enabled() {
+            drop(self.user(caller).await);
         }
+    }
+
+    async fn user(&self, caller: &Caller) -> Result<User, ServeError> {
+        let user = match caller.credential() {
+            CallerCredential::Member | CallerCredential::Anonymous => User::Anonymous,
+            CallerCredential::CommonName(name) => User::Named(Arc::clone(name)),
+            CallerCredential::Token(value) => self.user_of_token(text_of(value)?).await?,
+        };
+        if let User::Named(name) | User::Claimed(TokenClaims { username: name, .. }) = &user {
+            caller.update_record(|record| record.set_user(name));
+        }
+        Ok(user)
     }
 
     async fn user_of_token(&self, token: &str) -> Result<User, ServeError> {

@@ -64,12 +64,15 @@ impl Caller {
     /// Returns the caller that the dispatcher stored in the request, or an anonymous caller if it
     /// stored none.
     pub(crate) fn from_request<T>(request: &Request<T>) -> Self {
-        let Caller(credential, _) =
-            request.extensions().get().cloned().unwrap_or(Self::anonymous());
-        Caller(credential, request.extensions().get().cloned())
+        Self::from_extensions(request.extensions())
     }
 
-    /// Returns the call's log record, or `None` for a stream or an internal call.
+    pub(crate) fn from_extensions(extensions: &http::Extensions) -> Self {
+        let Caller(credential, _) = extensions.get().cloned().unwrap_or(Self::anonymous());
+        Caller(credential, extensions.get().cloned())
+    }
+
+    /// Returns the call's log record, or `None` for an internal call.
     pub(crate) fn record(&self) -> Option<&CallRecord> {
         self.1.as_deref()
     }

@@ -14,7 +14,7 @@ use proto::log::command;
 use proto::peer::ask_leader_request::Request as LeaderRequest;
 use proto::peer::ask_leader_response::Response as LeaderResponse;
 use proto::peer::refusal::Reason;
-use proto::peer::{AskLeaderRequest, AskLeaderResponse, Refusal};
+use proto::peer::{AskLeaderRequest, AskLeaderResponse, Inquiry, Refusal, Report};
 use proto::status::EtcdError;
 use store::LeaseId;
 
@@ -216,6 +216,12 @@ async fn within_request_timeout<T>(
 pub(crate) struct LeaderCallHandler(pub(crate) Weak<Member>);
 
 impl raft::LeaderCalls for LeaderCallHandler {
+    fn report(&self, inquiry: Inquiry) -> BoxFuture<'_, Option<Report>> {
+        Box::pin(async move {
+            self.0.upgrade().filter(|member| !*member.stopped().borrow())?.report(inquiry).await
+        })
+    }
+
     fn handle(&self, request: AskLeaderRequest) -> BoxFuture<'_, AskLeaderResponse> {
         Box::pin(async move {
             let Some(member) = self.0.upgrade() else {

@@ -32,11 +32,12 @@ use futures::StreamExt as _;
 use prost_reflect::DescriptorPool;
 use tonic::Status;
 
-use crate::api::connection_info::ConnectionInfo;
+use crate::api::connection_info::origin_of;
+use crate::api::grpc::response::DispatchFuture;
 use crate::api::grpc::router::GrpcRouter;
 use crate::api::plain_error::plain_error;
 use crate::limits::GATEWAY_VALUE_PER_REQUEST_BYTE;
-use crate::metrics::call_record::GatewayClient;
+use crate::metrics::call_record::CallOrigin;
 use frames::{Messages, Requests, encode_frame};
 pub use fuzz::fuzz_gateway;
 pub use paths::{GATEWAY_PATHS, GatewayPath};
@@ -47,8 +48,15 @@ use schema::{MessageIndex, Schema};
 #[derive(Clone)]
 pub(crate) struct Gateway(Arc<GatewayState>);
 
+/// The gRPC services that a gateway calls.
+pub(crate) enum GatewayTarget {
+    Member(GrpcRouter),
+    /// A function that sends a call to a member in another process.
+    Remote(Box<dyn Fn(Request<tonic::body::Body>) -> DispatchFuture + Send + Sync>),
+}
+
 struct GatewayState {
-    grpc: GrpcRouter,
+    grpc: GatewayTarget,
     schema: Arc<Schema>,
     routes: HashMap<&'static str, Route>,
     value_bytes_max: usize,
@@ -66,11 +74,13 @@ struct Route {
 impl Gateway {
     /// Creates a gateway to the gRPC services. `request_bytes_max` is their size limit for one
     /// message.
-    pub(crate) fn new(grpc: GrpcRouter, request_bytes_max: usize) -> Self {
-        let pool = DescriptorPool::decode(services::DESCRIPTORS)
-            .expect("the descriptors come from the same build");
+    pub(crate) fn new(grpc: GatewayTarget, request_bytes_max: usize) -> Self {
+        let pool = DescriptorPool::decode(
+            &[services::DESCRIPTORS, services::ADMIN_DESCRIPTORS].concat()[..],
+        )
+        .expect("the descriptors come from the same build");
         let mut schema = Schema::default();
-        let routes = GATEWAY_PATHS.iter().map(|path| {
+        let routes = GATEWAY_PATHS.iter().chain(paths::ADMIN_PATHS).map(|path| {
             let route = Route::new(&pool, &mut schema, path);
             (path.path, route.expect("every gateway path has a descriptor, as a test checks"))
         });
@@ -87,7 +97,7 @@ impl Gateway {
     ///
     /// *Cancellation*: dropping the future or the response body cancels the underlying gRPC call.
     pub(crate) async fn handle(&self, request: Request<Body>) -> Response {
-        if self.0.grpc.has_user_certificate(&request) {
+        if matches!(&self.0.grpc, GatewayTarget::Member(it) if it.has_user_certificate(&request)) {
             return plain_error(StatusCode::BAD_REQUEST, NO_USER_BY_CERTIFICATE);
         }
         let (mut parts, body) = request.into_parts();
@@ -108,8 +118,7 @@ impl Gateway {
         if parts.method != Method::POST {
             return responses::error_response(&Status::unimplemented("Method Not Allowed"));
         }
-        let client =
-            GatewayClient(parts.extensions.get().and_then(|info: &ConnectionInfo| info.remote));
+        let client = origin_of(&parts.extensions);
         let call = GatewayCall { gateway: &self.0, route, headers: &parts.headers, client };
         let deadline = match call.deadline() {
             Ok(deadline) => deadline,
@@ -159,7 +168,7 @@ struct GatewayCall<'a> {
     gateway: &'a GatewayState,
     route: &'a Route,
     headers: &'a HeaderMap,
-    client: GatewayClient,
+    client: CallOrigin,
 }
 
 impl GatewayCall<'_> {
@@ -172,7 +181,11 @@ impl GatewayCall<'_> {
                 Err(status) => return responses::error_response(&status),
             }
         };
-        let messages = Messages::from_response(self.gateway.grpc.handle(self.request(body)).await);
+        let Ok(response) = match &self.gateway.grpc {
+            GatewayTarget::Member(router) => router.route(self.request(body), None).await,
+            GatewayTarget::Remote(send) => send(self.request(body)).await,
+        };
+        let messages = Messages::from_response(response);
         if self.route.server_streams {
             self.stream(messages).await
         } else {
@@ -225,7 +238,7 @@ impl GatewayCall<'_> {
         *request.method_mut() = Method::POST;
         *request.uri_mut() = self.route.uri.clone();
         *request.version_mut() = Version::HTTP_2;
-        request.extensions_mut().insert(self.client);
+        request.extensions_mut().insert(self.client.clone());
         let headers = request.headers_mut();
         forward_metadata(self.headers, headers);
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

@@ -26,8 +26,20 @@ const MAINTENANCE: &str = "etcdserverpb.Maintenance";
 const AUTH: &str = "etcdserverpb.Auth";
 const LOCK: &str = "v3lockpb.Lock";
 const ELECTION: &str = "v3electionpb.Election";
+const ADMIN: &str = "engram.admin.Admin";
 
-/// All paths of the gateway.
+/// The paths of Engram's own service.
+pub(super) const ADMIN_PATHS: &[GatewayPath] = &[
+    entry("/v3/engram/overview", ADMIN, "Overview"),
+    entry("/v3/engram/history", ADMIN, "History"),
+    entry("/v3/engram/load", ADMIN, "Load"),
+    entry("/v3/engram/sizes", ADMIN, "Sizes"),
+    entry("/v3/engram/limit/list", ADMIN, "LimitList"),
+    entry("/v3/engram/limit/change", ADMIN, "LimitChange"),
+    entry("/v3/engram/repair/reset", ADMIN, "RepairReset"),
+];
+
+/// The paths of etcd's gateway.
 pub const GATEWAY_PATHS: &[GatewayPath] = &[
     entry("/v3/kv/range", KV, "Range"),
     entry("/v3/kv/put", KV, "Put"),
@@ -90,12 +102,15 @@ mod tests {
 
     #[test]
     fn every_rpc_that_etcd_maps_has_a_path() {
-        let mapped: BTreeSet<_> =
-            GATEWAY_PATHS.iter().map(|path| (path.service, path.method)).collect();
+        let mapped: BTreeSet<_> = GATEWAY_PATHS
+            .iter()
+            .chain(ADMIN_PATHS)
+            .map(|path| (path.service, path.method))
+            .collect();
         let served: BTreeSet<_> = METHODS
             .iter()
             .map(|method| (method.service.name(), method.name))
-            .filter(|(service, method)| service.contains("pb.") && *method != "RangeStream")
+            .filter(|(service, method)| !service.starts_with("grpc.") && *method != "RangeStream")
             .collect();
         assert_eq!(mapped, served);
         let distinct: BTreeSet<_> = GATEWAY_PATHS.iter().map(|path| path.path).collect();

@@ -1,0 +1,59 @@
+//! The client limits, the prefix quotas and the latest repair.
+//!
+//! Each is a row of the `Meta` space that holds its protobuf message.
+//!
+//! Invariant: limits and quotas are sorted by the names of their rows. Must not know: how a client
+//! limit is enforced, or how a repair proceeds.
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use prost::Message;
+use proto::admin::{Client, ClientLimit, PrefixQuota, Repair};
+use proto::key_range::prefix_end;
+
+use crate::engine::{Direction, Engine, Space};
+use crate::error::StorageError;
+
+const LIMITS: &[u8] = b"limit/";
+const QUOTAS: &[u8] = b"quota/";
+pub(crate) const REPAIR_NAME: &[u8] = b"repair";
+
+#[derive(Clone, Default)]
+pub(crate) struct Controls {
+    pub(crate) limits: Arc<Vec<ClientLimit>>,
+    pub(crate) quotas: Arc<Vec<PrefixQuota>>,
+    pub(crate) repair: Option<Arc<Repair>>,
+}
+
+impl Controls {
+    pub(crate) fn read(engine: &dyn Engine) -> Result<Self, StorageError> {
+        Ok(Self {
+            limits: Arc::new(read_rows(engine, LIMITS)?),
+            quotas: Arc::new(read_rows(engine, QUOTAS)?),
+            repair: read_rows(engine, REPAIR_NAME)?.pop().map(Arc::new),
+        })
+    }
+}
+
+pub(crate) fn limit_name(client: Option<&Client>) -> Vec<u8> {
+    let Client { user, address } = client.cloned().unwrap_or_default();
+    [LIMITS, address.as_bytes(), b" ", user.as_bytes()].concat()
+}
+
+pub(crate) fn quota_name(prefix: &[u8]) -> Vec<u8> {
+    [QUOTAS, prefix].concat()
+}
+
+fn read_rows<T: Message + Default>(
+    engine: &dyn Engine,
+    prefix: &[u8],
+) -> Result<Vec<T>, StorageError> {
+    let (mut rows, end) = (Vec::new(), prefix_end(prefix));
+    engine.scan(Space::Meta, prefix, Some(&end), Direction::Ascending, &mut |name, row| {
+        let damaged = |error| StorageError::Damaged(format!("{}: {error}", name.escape_ascii()));
+        rows.push(T::decode(row).map_err(damaged));
+        ControlFlow::Continue(())
+    })?;
+    rows.into_iter().collect()
+}
