@@ -3,11 +3,13 @@
 //! Invariants checked: an entry that a member applies would survive on a majority, and a vote that
 //! a member grants would survive on that member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use parking_lot::Mutex;
+use proto::peer::RepairContacts;
 use raft::log::{MemoryLogFiles, RecordKind, SyncTime, inspect_files, voted_term};
 use store::LogId;
 use store::engine::MemoryEngines;
@@ -23,9 +25,25 @@ pub(crate) struct DurableDisk {
     pub(crate) sync_takes: SyncTime,
     /// The duration of a log sync while the disk is healthy.
     pub(crate) sync_usually_takes: Mutex<Duration>,
+    /// The logs that were lost or set aside. Their entries were durable when they were
+    /// acknowledged.
+    former_logs: Mutex<Vec<MemoryLogFiles>>,
+    pub(crate) is_damaged: AtomicBool,
+    pub(crate) has_diverged: AtomicBool,
+    pub(crate) contacts: Mutex<Option<RepairContacts>>,
+    /// The IDs for which a repair has set data aside.
+    pub(crate) repaired_ids: Mutex<BTreeSet<u64>>,
 }
 
 impl DurableDisk {
+    /// Replaces the log and the state by empty ones.
+    pub(crate) fn wipe(&self) {
+        self.former_logs.lock().push(std::mem::take(&mut *self.files.lock()));
+        self.engines.wipe();
+        self.is_damaged.store(false, Ordering::Relaxed);
+        self.has_diverged.store(false, Ordering::Relaxed);
+    }
+
     /// Sets the normal and the current duration of a sync.
     pub(crate) fn set_usual(&self, sync_takes: Duration) {
         *self.sync_usually_takes.lock() = sync_takes;
@@ -59,7 +77,9 @@ impl Disks {
             let held = holds(&left, log_id);
             let held =
                 held.map_err(|error| anyhow!("a power cut would ruin m{member}'s log: {error}"))?;
-            holders += usize::from(held);
+            let was_held =
+                disk.former_logs.lock().iter().any(|it| holds(it, log_id).unwrap_or(false));
+            holders += usize::from(held || was_held);
         }
         if holders <= voters.saturating_sub(1) / 2 {
             bail!("entry {log_id} was applied but is durable on {holders} members");

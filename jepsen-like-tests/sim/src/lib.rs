@@ -50,6 +50,8 @@ mod partitions;
 mod plan;
 mod prohibitions;
 mod random;
+mod repair;
+mod repair_disk;
 mod requests;
 mod run;
 mod space_alarms;

@@ -93,7 +93,7 @@ impl Observer {
             reader: OnceLock::new(),
             member: OnceLock::new(),
             published: AtomicI64::new(0),
-            is_corrupt: AtomicBool::new(false),
+            is_corrupt: disks.0[process.member].has_diverged.load(Ordering::Relaxed).into(),
             seen: Mutex::default(),
             dice: Mutex::new(world.dice(&format!("observer of {process}"))),
         })

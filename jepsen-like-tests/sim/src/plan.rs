@@ -60,6 +60,8 @@ pub(crate) struct SimPlan {
     pub(crate) trial: Trial,
     /// The long-lasting partition during which the healed cluster must keep serving.
     pub(crate) partition: Partition,
+    /// Whether members lose their data and repair themselves, instead of an operator changing them.
+    pub(crate) repairs: bool,
 }
 
 impl SimPlan {
@@ -104,6 +106,7 @@ impl SimPlan {
             engine_flushes_per_mille: 0,
             trial: Trial::Rest,
             partition: Partition::LeaderPortClosed,
+            repairs: false,
         }
         .with_changes(dice)
         .with_alarms(dice)
@@ -159,6 +162,18 @@ impl SimPlan {
             self.log_limits.unsynced_bytes_max = *dice.pick(&[2_000, 64 << 20, 64 << 20]);
         }
         self
+    }
+
+    pub(crate) fn with_repairs(self, dice: &mut Dice) -> Self {
+        let members = *dice.pick(&[3, 3, 5]);
+        Self {
+            repairs: true,
+            members,
+            joiners: 0,
+            between_changes_ms: None,
+            between_alarms_ms: None,
+            ..self
+        }
     }
 
     fn with_trial(self, dice: &mut Dice) -> Self {

@@ -17,7 +17,7 @@ use crate::plan::{SimPlan, Trial};
 use crate::trace::Trace;
 use crate::watchers::Watchers;
 use crate::world::SimWorld;
-use crate::{administrator, operator, panics, partitions, space_alarms, trial, verdict};
+use crate::{administrator, operator, panics, partitions, repair, space_alarms, trial, verdict};
 
 /// The settings of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +73,8 @@ pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> 
     ))
 }
 
+/// The seeds that are multiples of this number test repairs.
+const REPAIR_SEEDS: u64 = 5;
 /// The virtual time after which a run is considered to hang.
 const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -81,7 +83,10 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 pub fn run(settings: Settings) -> RunOutcome {
     let trace = Trace::new(settings.keep_trace);
     let world = Arc::new(SimWorld::new(settings.seed, settings.canary, trace));
-    let plan = SimPlan::generate(&mut world.dice("plan"));
+    let mut plan = SimPlan::generate(&mut world.dice("plan"));
+    if settings.seed.is_multiple_of(REPAIR_SEEDS) && settings.canary.is_none() {
+        plan = plan.with_repairs(&mut world.dice("repairs"));
+    }
     panics::listen();
     let runtime = Builder::new_current_thread()
         .enable_time()
@@ -133,6 +138,7 @@ async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>>
 
 async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
     cluster.start(&cluster.members()).await;
+    let victims = repair::pick_victims(cluster, plan).await;
     let watchers = Watchers::start(cluster);
     let clients = tokio::spawn(Arc::clone(load).run(plan.clone()));
     let holders = Holders::start(cluster, plan);
@@ -140,7 +146,7 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     let alarms = space_alarms::start(cluster, plan);
     let switches = administrator::start(cluster, plan);
     let mut nemesis = Nemesis::new(cluster, plan);
-    nemesis.inject_faults().await;
+    tokio::join!(nemesis.inject_faults(), repair::damage(cluster, &victims));
     changes.pause();
     alarms.pause();
     switches.pause();
@@ -153,13 +159,16 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     watchers.hurry();
     // If a client panicked, the panic hook has already recorded the panic.
     drop(clients.await);
+    repair::finish(cluster, &victims).await;
     verdict::settle(cluster, &watchers).await;
     trial::check_leader_is_stable(cluster, plan.trial).await;
     partitions::check_majority_serves(cluster, plan.partition).await;
     if !cluster.world.findings.is_any() {
         verdict::check_history(cluster, &load.operations(), &load.rejected());
     }
-    if plan.trial == Trial::CorruptMember && !cluster.world.findings.is_any() {
+    if plan.repairs && !cluster.world.findings.is_any() {
+        repair::check_divergence_is_repaired(cluster, &victims).await;
+    } else if plan.trial == Trial::CorruptMember && !cluster.world.findings.is_any() {
         trial::check_corruption_is_detected(cluster).await;
     }
 }

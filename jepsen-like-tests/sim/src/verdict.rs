@@ -132,9 +132,10 @@ pub(crate) async fn eventually(
     failure_message: &str,
     mut holds: impl FnMut() -> bool,
 ) -> bool {
+    let limit = (deadline - Instant::now()).max(LIVENESS_TIMEOUT);
     while !holds() {
         if Instant::now() >= deadline {
-            cluster.world.report(format_args!("{failure_message} within {LIVENESS_TIMEOUT:?}"));
+            cluster.world.report(format_args!("{failure_message} within {limit:?}"));
             return false;
         }
         clock::pass(POLL_INTERVAL).await;

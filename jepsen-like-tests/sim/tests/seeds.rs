@@ -19,6 +19,15 @@ fn same_seed_produces_the_same_trace() {
 }
 
 #[test]
+fn damaged_lost_and_diverged_members_repair_themselves_under_faults() {
+    for seed in [5, 10, 15, 20] {
+        let outcome = run(settings(seed));
+        assert!(outcome.plan.contains("repairs: true"));
+        assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}: {}", outcome.plan);
+    }
+}
+
+#[test]
 fn different_seeds_produce_different_traces() {
     let (first, second) = (run(settings(107)), run(settings(108)));
     assert!(first_difference(&first, &second).is_some());

@@ -6,6 +6,8 @@
 //!
 //! Must not know: why a process dies.
 
+mod self_repair;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -123,6 +125,7 @@ struct MemberSlot {
     used: Mutex<SlotUse>,
     process: Mutex<Option<Arc<SimProcess>>>,
     starts: AtomicU64,
+    starting: tokio::sync::Mutex<()>,
 }
 
 /// A simulated cluster with its members, network and disks.
@@ -158,6 +161,7 @@ impl SimCluster {
                 used: Mutex::new(if is_founder { SlotUse::Member } else { SlotUse::Spare }),
                 process: Mutex::default(),
                 starts: AtomicU64::new(0),
+                starting: tokio::sync::Mutex::default(),
             }
         };
         let network = Network::new(world, (0..size).map(peer_url).collect());
@@ -275,6 +279,10 @@ impl SimCluster {
     /// Starts members concurrently from their disks. A failure to start is a finding. Removed
     /// members are skipped.
     pub(crate) async fn start(self: &Arc<Self>, members: &[usize]) {
+        if self.plan.repairs {
+            let starts = members.iter().map(|member| self_repair::start(Arc::clone(self), *member));
+            return starts.for_each(|start| drop(tokio::spawn(start)));
+        }
         let known = self.members();
         let members: Vec<usize> =
             members.iter().copied().filter(|member| known.contains(member)).collect();
@@ -284,6 +292,11 @@ impl SimCluster {
                 self.world.report(format_args!("m{member} does not start: {error}"));
             }
         }
+    }
+
+    /// Keeps other tasks from starting a member that is being repaired.
+    pub(crate) async fn starting(&self, member: usize) -> tokio::sync::MutexGuard<'_, ()> {
+        self.slots[member].starting.lock().await
     }
 
     async fn start_one(self: &Arc<Self>, member: usize) -> Result<(), StartError> {
@@ -308,7 +321,12 @@ impl SimCluster {
         let stranger = if is_open { worker.clone() } else { anonymous };
         let running = Arc::new(SimProcess { member, stranger, worker, root, observer });
         *slot.process.lock() = Some(Arc::clone(&running));
-        tokio::spawn(Arc::clone(self).leave_when_removed(running));
+        if self.plan.repairs {
+            *slot.id.lock() = MemberId(running.member.ids().member_id);
+            tokio::spawn(self_repair::supervise(Arc::clone(self), running));
+        } else {
+            tokio::spawn(Arc::clone(self).leave_when_removed(running));
+        }
         Ok(())
     }
 
@@ -390,7 +408,10 @@ impl SimCluster {
         let Some(process) = self.process(member) else { return };
         self.world.note(format_args!("{} stops", process.observer.process));
         process.member.stop().await;
-        drop(self.take(member, "stopped"));
+        // A repair may have replaced the process meanwhile.
+        if !process.observer.is_dead() {
+            drop(self.take(member, "stopped"));
+        }
         process.observer.die();
     }
 
@@ -450,12 +471,13 @@ fn config(member: usize, others: &[usize], state: &str, plan: &SimPlan) -> Serve
         "--name m{member} --initial-advertise-peer-urls {} --initial-cluster {} \
          --initial-cluster-state {state} --strict-reconfig-check={} \
          --initial-cluster-token {TOKEN} --snapshot-count {} \
-         --watch-progress-notify-interval {}ms",
+         --watch-progress-notify-interval {}ms --auto-repair={}",
         peer_url(member),
         everybody.join(","),
         plan.strict_changes,
         plan.retention.keep_entries,
         plan.progress_interval.as_millis(),
+        plan.repairs,
     );
     let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     config::read(&args, &BTreeMap::new()).expect("these flags are valid").config
