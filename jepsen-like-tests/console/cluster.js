@@ -13,7 +13,7 @@ import { text } from "node:stream/consumers";
 export const base64 = (bytes) => Buffer.from(bytes).toString("base64");
 
 /** A free port whose successor is free too, below the range of outgoing connections. */
-async function freePorts() {
+export async function freePorts() {
   for (;;) {
     const port = 10_000 + 2 * Math.floor(Math.random() * 5000);
     const servers = [port, port + 1].map((it) => createServer().listen(it, "127.0.0.1"));

@@ -28,6 +28,7 @@ export const KUBERNETES_TESTS = {
     await tab.click("deployments");
     await tab.sees("tr", "webdefault4/4 readyshop:1");
     await tab.click("web");
+    await tab.click("Stored value");
     await tab.sees("pre", '"readyReplicas": 4');
     await tab.looksRight("detail");
     await tab.click("Close");

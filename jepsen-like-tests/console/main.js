@@ -6,6 +6,7 @@ import { chromium } from "playwright-core";
 import { Cluster } from "./cluster.js";
 import { FOREIGN_PAGE_TESTS } from "./foreign.js";
 import { KUBERNETES_TESTS } from "./kubernetes.js";
+import { OPERATOR_TESTS } from "./operator.js";
 import { STORE_TESTS } from "./store.js";
 import { Tab } from "./tab.js";
 
@@ -27,7 +28,7 @@ const browser = await chromium.launch({
   chromiumSandbox: process.getuid?.() !== 0,
 });
 let [passed, failed] = [0, 0];
-for (const [name, test] of Object.entries({ ...STORE_TESTS, ...KUBERNETES_TESTS, ...FOREIGN_PAGE_TESTS })) {
+for (const [name, test] of Object.entries({ ...STORE_TESTS, ...OPERATOR_TESTS, ...KUBERNETES_TESTS, ...FOREIGN_PAGE_TESTS })) {
   if (!name.match(process.argv[2] ?? "")) continue;
   const [tab, cluster] = [new Tab(await browser.newPage()), new Cluster()];
   try {

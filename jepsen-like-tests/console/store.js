@@ -19,7 +19,7 @@ export const STORE_TESTS = {
     const followers = members.filter((member) => member !== leader);
     await tab.open(leader);
     await tab.sees(".tile", new RegExp(`Leader${leader.name}.*quorum 2 of 3`));
-    await tab.sees("tr", `leaderthis member${BigInt(states[0].leader).toString(16)}`);
+    await tab.sees("tr", new RegExp(`leaderhealthy.*${BigInt(states[0].leader).toString(16)}`));
     await tab.sees(".tile", "Writes / s0");
     await Promise.all([tab.sees(".tile", /Writes \/ s[1-9]/), leader.fill(numbered("k", 1500))]);
     await tab.sees(".tile", "Keys1,500");
@@ -77,7 +77,7 @@ export const STORE_TESTS = {
     await tab.click("Keys");
     await tab.sees(".bar", "4 shown");
     for (const [, text] of cases) {
-      await tab.click(text);
+      await tab.page.locator("td a", { hasText: text }).click();
       assert.equal(await tab.page.textContent("dialog pre"), text);
       await tab.page.keyboard.press("Escape");
     }
