@@ -16,6 +16,7 @@ const prefix = "/registry/bench/"
 
 var workloads = map[string]func(*worker, context.Context) error{
 	"put": (*worker).put, "cas": (*worker).compareAndSwap, "get": (*worker).get, "replace": (*worker).replace,
+	"list": (*worker).list, "watch": (*worker).watchHistory, "lease": (*worker).putWithLease,
 	// In this workload, another client watches all keys and compacts the history.
 	"churn": (*worker).replace,
 }
@@ -27,6 +28,7 @@ type worker struct {
 	*clientv3.Client
 	number      int
 	modRevision int64
+	lease       clientv3.LeaseID
 	buffer      []byte
 }
 
@@ -59,6 +61,32 @@ func (w *worker) put(ctx context.Context) error {
 
 func (w *worker) get(ctx context.Context) error {
 	_, err := w.Get(ctx, key(rand.IntN(*keys)))
+	return err
+}
+
+func (w *worker) list(ctx context.Context) error {
+	_, err := w.Get(ctx, prefix, clientv3.WithPrefix())
+	return err
+}
+
+// watchHistory creates a watch from the first revision, and cancels it after one response.
+func (w *worker) watchHistory(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	response := <-w.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(1))
+	return response.Err()
+}
+
+// putWithLease writes under a lease of 2 s that it keeps alive, so it fails once the lease is lost.
+func (w *worker) putWithLease(ctx context.Context) error {
+	if w.lease == clientv3.NoLease {
+		granted, err := w.Grant(ctx, 2)
+		check(err)
+		_, err = w.KeepAlive(context.Background(), granted.ID)
+		check(err)
+		w.lease = granted.ID
+	}
+	_, err := w.Put(ctx, fmt.Sprintf("/registry/leases/%d", w.number), w.value(), clientv3.WithLease(w.lease))
 	return err
 }
 
@@ -107,12 +135,13 @@ func watchAll(client *clientv3.Client) {
 
 // compactOften compacts once in each interval, and keeps the history of half an interval.
 func compactOften(client *clientv3.Client, interval time.Duration) {
-	for {
+	for ticks := time.Tick(interval / 2); ; {
 		response, err := client.Get(context.Background(), key(0))
 		check(err)
-		time.Sleep(interval / 2)
-		_, err = client.Compact(context.Background(), response.Header.Revision)
+		<-ticks
+		// A physical compaction cannot be deferred until the measurement has ended.
+		_, err = client.Compact(context.Background(), response.Header.Revision, clientv3.WithCompactPhysical())
 		check(err)
-		time.Sleep(interval / 2)
+		<-ticks
 	}
 }

@@ -101,7 +101,9 @@ async fn measure_compaction(bench: &mut Bench<'_>, keys: u64) -> Result<()> {
 async fn measure_join(bench: &mut Bench<'_>, keys: u64) -> Result<()> {
     let (programs, folder) = (bench.programs, tempfile::tempdir_in(bench.folder)?);
     let mut members = start_filled(bench, folder.path(), keys).await?;
-    let load = BenchLoad::clientv3("replace", 8, bench.plan.seconds, keys).of_objects();
+    let load = BenchLoad::clientv3("replace", 8, bench.plan.seconds, keys);
+    // Without a timeout, a stalled call would not fail.
+    let load = BenchLoad { extra_args: &["--value-bytes=8000", "--timeout=1s"], ..load };
     let (began, running) = (Instant::now(), load.start(programs, &members[..1])?);
     let add = format!("member add m1 --peer-urls={}", members[1].flag("--listen-peer-urls")?);
     etcdctl(programs, &members[0], &add)?;

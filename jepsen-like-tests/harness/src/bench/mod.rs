@@ -11,6 +11,7 @@
 
 mod calls;
 mod disk_writes;
+mod flood;
 pub mod floor;
 mod huge_store;
 mod large_responses;
@@ -119,6 +120,7 @@ pub async fn run(programs: &Programs, folder: &Path, plan: &BenchPlan) -> Result
     many_keys::measure_large_store(&mut bench).await?;
     watchers::measure(&mut bench).await?;
     large_responses::measure(&mut bench).await?;
+    flood::measure(&mut bench).await?;
     huge_store::measure(&mut bench).await?;
     ensure!(!bench.table.is_empty(), "no row has {:?} in its name", plan.rows.as_deref());
     Ok(bench.table)

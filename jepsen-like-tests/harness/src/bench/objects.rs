@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 
 use super::Bench;
 use super::disk_writes::{wait_until_idle, written_bytes};
@@ -45,6 +45,8 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         let windows = pair.alternate(plan.rounds, async |members| {
             let before = written_bytes(&members[0])?;
             let report = load.run(programs, members)?;
+            let watched = report.events_per_second / report.operations_per_second;
+            ensure!(watched > 0.8, "the watch has received only {watched:.2} of the updates");
             wait_until_idle(&members[0], Duration::from_secs(1)).await?;
             let written = (written_bytes(&members[0])? - before) as f64 / report.operations as f64;
             let size = allocated_bytes(Path::new(members[0].flag("--data-dir")?));

@@ -9,6 +9,7 @@ use crate::process::{Member, Programs, free_ports};
 
 /// The client argument for a user who may use only the benchmark's keys.
 pub(super) const AS_USER: &[&str] = &["--user=bench:secret"];
+pub(super) const AS_OTHER_USER: &[&str] = &["--user=other:secret"];
 
 /// Makes the peers use mutual TLS, and advertises a client URL with mutual TLS. The plain client
 /// URL stays open for the harness.
@@ -34,13 +35,15 @@ pub(super) fn require_certificates(members: &mut [Member], folder: &Path) -> Res
     Ok(())
 }
 
-/// Creates the user of [`AS_USER`], and enables authentication.
+/// Creates the users of [`AS_USER`] and [`AS_OTHER_USER`], and enables authentication.
 pub(super) fn enable_authentication(programs: &Programs, member: &Member) -> Result<()> {
     [
         "role add bench",
         "role grant-permission bench readwrite /registry/ --prefix",
         "user add bench:secret",
         "user grant-role bench bench",
+        "user add other:secret",
+        "user grant-role other bench",
         "user add root:secret",
         "auth enable",
     ]
