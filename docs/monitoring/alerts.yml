@@ -52,6 +52,21 @@ groups:
     for: 0m
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.instance }} has damaged data files"}
+  - alert: EngramRepairFailed
+    expr: engram_repair_failed{job=~"engram.*"} == 1
+    for: 0m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} reports that an automatic repair has failed"}
+  - alert: EngramPrefixQuotaNearlyFull
+    expr: engram_prefix_quota_max_ratio{job=~"engram.*"} > 0.9
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "A prefix on {{ $labels.instance }} uses more than 90% of its quota"}
+  - alert: EngramAuditLinesLost
+    expr: increase(engram_audit_lost_lines_total{job=~"engram.*"}[10m]) > 0
+    for: 0m
+    labels: {severity: warning}
+    annotations: {summary: "Lines are missing from the audit log of {{ $labels.instance }}"}
   - alert: EngramCertificateExpires
     expr: (engram_certificate_expiration_timestamp_seconds{job=~"engram.*"} - time()) / 86400 < 14
     for: 5m
