@@ -16,7 +16,7 @@ use store::StorageError;
 use store::engine::{Operation, Space, WriteBatch};
 
 use crate::exit::ExitSafeDb;
-use crate::manifest;
+use crate::manifest::{self, required_file_error};
 use crate::options::{Existence, RocksOptions, block_cache, database_options, families};
 
 /// The texts with which RocksDB reports a missing file.
@@ -81,6 +81,21 @@ impl Database {
 
     pub(crate) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Checks the manifest, and that every table file has its length.
+    ///
+    /// It does not open the database a second time, because closing a read-only handle deletes live
+    /// files in some versions of RocksDB.
+    pub(crate) fn verify_files(&self) -> Result<(), StorageError> {
+        manifest::verify(&self.path)?;
+        self.db.live_files().map_err(engine_error)?.iter().try_for_each(|table| {
+            let path = self.path.join(table.name.trim_start_matches('/'));
+            match path.metadata().map_err(|error| required_file_error(&path, error))?.len() {
+                length if length == table.size as u64 => Ok(()),
+                _ => Err(StorageError::Damaged(format!("{} has the wrong length", path.display()))),
+            }
+        })
     }
 
     pub(crate) fn empty_cache(&self, capacity_bytes: usize) {

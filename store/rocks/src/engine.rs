@@ -200,10 +200,12 @@ impl Engine for Rocks {
 
     fn begin_verification(&self) -> Result<(), StorageError> {
         self.database().empty_cache(self.options.block_cache_bytes);
-        let open = || Database::open(self.database().path(), &self.options, Existence::ReadOnly);
+        let verify = || self.database().verify_files();
         // A compaction can delete a file during one attempt, but not the same file during the next.
-        match open() {
-            Err(error) if open().is_err_and(|it| it.to_string() == error.to_string()) => Err(error),
+        match verify() {
+            Err(error) if verify().is_err_and(|it| it.to_string() == error.to_string()) => {
+                Err(error)
+            }
             _ => Ok(()),
         }
     }

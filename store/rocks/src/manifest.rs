@@ -1,4 +1,4 @@
-//! Checks a database's manifest before RocksDB reads it.
+//! Checks a database's manifest before RocksDB reads it, and while the database is open.
 //!
 //! ```text
 //! blocks of 32 KiB, each of records: checksum (4 bytes), length (2), kind (1), data
@@ -28,34 +28,67 @@ const KINDS: std::ops::RangeInclusive<u8> = 1..=4;
 pub(crate) fn check(database: &Path) -> Result<(), StorageError> {
     let Ok(name) = fs::read_to_string(database.join(POINTER)) else { return Ok(()) };
     let path = database.join(name.trim_end());
-    match find_invalid_record_type(&path) {
-        Ok(Some((at, kind))) => {
-            let path = path.display();
-            Err(StorageError::Damaged(format!("{path}: byte {at}: no record has the kind {kind}")))
+    find_invalid_record(&path, false).unwrap_or(Ok(()))
+}
+
+/// Verifies the checksums of the manifest of an open database.
+pub(crate) fn verify(database: &Path) -> Result<(), StorageError> {
+    let pointer = database.join(POINTER);
+    let name =
+        fs::read_to_string(&pointer).map_err(|error| required_file_error(&pointer, error))?;
+    let path = database.join(name.trim_end());
+    find_invalid_record(&path, true).map_err(|error| required_file_error(&path, error))?
+}
+
+/// Converts the error of reading a file that must exist. A damaged pointer gives an invalid name.
+pub(crate) fn required_file_error(path: &Path, error: io::Error) -> StorageError {
+    use io::ErrorKind::{InvalidData, InvalidInput, IsADirectory, NotFound};
+    match error.kind() {
+        NotFound | InvalidData | InvalidInput | IsADirectory => {
+            StorageError::Damaged(format!("{}: {error}", path.display()))
         }
-        Ok(None) | Err(_) => Ok(()),
+        _ => StorageError::file("read", path, error),
     }
 }
 
-/// Returns the offset and value of the first record type that is invalid in a manifest.
-fn find_invalid_record_type(path: &Path) -> io::Result<Option<(u64, u8)>> {
+/// Reads a manifest up to its first invalid record. The last record may be incomplete.
+fn find_invalid_record(
+    path: &Path,
+    verifies_checksums: bool,
+) -> io::Result<Result<(), StorageError>> {
     let mut file = File::open(path)?;
     let mut block = Vec::new();
     for number in 0.. {
         block.clear();
-        if file.by_ref().take(BLOCK_BYTES).read_to_end(&mut block)? == 0 {
-            break;
-        }
+        let length = file.by_ref().take(BLOCK_BYTES).read_to_end(&mut block)?;
+        let damaged = |at: usize, problem: &str| {
+            let (path, at) = (path.display(), number * BLOCK_BYTES + at as u64);
+            Ok(Err(StorageError::Damaged(format!("{path}: byte {at}: {problem}"))))
+        };
         let mut at = 0;
         while let Some(&[_, _, _, _, low, high, kind]) = block.get(at..at + HEADER_BYTES) {
             if kind == NO_RECORD {
                 break;
             }
             if !KINDS.contains(&kind) {
-                return Ok(Some((number * BLOCK_BYTES + (at + HEADER_BYTES - 1) as u64, kind)));
+                return damaged(at + HEADER_BYTES - 1, &format!("no record has the kind {kind}"));
             }
-            at += HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
+            let end = at + HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
+            if verifies_checksums && !block.get(at..end).is_none_or(has_valid_checksum) {
+                return damaged(at, "the checksum does not match");
+            }
+            at = end;
+        }
+        // The file may grow meanwhile, and the next read would then begin inside a block.
+        if (length as u64) < BLOCK_BYTES {
+            break;
         }
     }
-    Ok(None)
+    Ok(Ok(()))
+}
+
+/// *Source*: RocksDB's `log_writer.cc`. The checksum covers the kind and the data, and is masked.
+fn has_valid_checksum(record: &[u8]) -> bool {
+    let checksum = crc32c::crc32c(&record[HEADER_BYTES - 1..]);
+    record.starts_with(&checksum.rotate_right(15).wrapping_add(0xa282_ead8).to_le_bytes())
 }

@@ -463,3 +463,22 @@ fn verification_finds_each_damaged_or_deleted_file_behind_the_cache() {
         assert!(matches!(result, Err(StorageError::Damaged(_))), "{kind} {is_deleted}: {result:?}");
     }
 }
+
+#[test]
+fn verification_finds_no_damage_while_files_come_and_go() {
+    let directory = TempDir::new().unwrap();
+    let engine = Rocks::open(directory.path(), &small()).unwrap();
+    std::thread::scope(|scope| {
+        // Long keys make the manifest span several blocks.
+        let writer = scope.spawn(|| {
+            for number in 0..60 {
+                let mut batch = WriteBatch::default();
+                batch.put(Space::KeyValues, vec![number % 3; 2000], vec![number]);
+                engine.write(batch).and_then(|()| engine.reclaim()).unwrap();
+            }
+        });
+        while !writer.is_finished() {
+            engine.begin_verification().unwrap();
+        }
+    });
+}

@@ -141,7 +141,7 @@ pub trait Engine: Send + Sync {
         None
     }
 
-    /// Checks that the files could be opened again, and empties the engine's cache, so that the
+    /// Checks the engine's list of files, and empties the engine's cache, so that the
     /// following reads verify the files.
     fn begin_verification(&self) -> Result<(), StorageError> {
         Ok(())
