@@ -86,11 +86,8 @@ impl Throttle {
         if self.limits.is_blocked() {
             return Poll::Ready(Err(EtcdError::ClientBlocked));
         }
-        // The debt is shared, so many streams of one client cannot each send a large message at
-        // once.
-        while let Some(debt) = self.is_paced.then(|| self.limits.debt()).filter(|it| !it.is_zero())
-        {
-            ready!(self.pause.get_or_insert_with(|| Box::pin(sleep(debt))).poll_unpin(context));
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.poll_unpin(context));
             self.pause = None;
         }
         Poll::Ready(Ok(()))
@@ -100,10 +97,13 @@ impl Throttle {
         self.admitted.map(Stopwatch::elapsed).unwrap_or_default()
     }
 
-    /// Counts data that the call has sent. A stream then pauses until its client is out of debt.
+    /// Counts data that the call has sent. A stream then pauses for its client's present debt.
+    /// Later debt does not extend the pause, so the client's other calls cannot starve the stream.
     pub(super) fn count_sent(&mut self, bytes: u64) {
         if self.is_paced {
             self.limits.charge(bytes);
+            let debt = self.limits.debt();
+            self.pause = (!debt.is_zero()).then(|| Box::pin(sleep(debt)));
         }
     }
 

@@ -43,10 +43,11 @@ struct Balance {
     mean_call_bytes: f64,
 }
 
-/// The bytes that an admitted call has paid in advance. Dropping it returns them.
+/// The amounts that a call has paid in advance. Dropping it returns them.
 #[derive(Debug)]
 pub(crate) struct Deposit {
     bucket: Arc<LimitBucket>,
+    calls: f64,
     bytes: f64,
 }
 
@@ -75,13 +76,6 @@ impl LimitBucket {
 
     /// Waits until the limit allows one more call, or rejects the call.
     pub(super) async fn admit(self: &Arc<Self>) -> Result<Option<Deposit>, EtcdError> {
-        let result = self.wait().await;
-        self.rejected.fetch_add(result.is_err().into(), Relaxed);
-        result
-    }
-
-    /// Waits like [`Self::admit`], for a caller that tries again after an error.
-    pub(super) async fn wait(self: &Arc<Self>) -> Result<Option<Deposit>, EtcdError> {
         if !self.limit.blocked
             && self.waiting.available_permits() == WAITING_MAX
             && let Ok(deposit) = self.try_take()
@@ -98,12 +92,26 @@ impl LimitBucket {
         {
             return Ok(Some(deposit));
         }
+        self.rejected.fetch_add(1, Relaxed);
         sleep(REJECTION_DELAY).await;
         Err(if self.limit.blocked {
             EtcdError::ClientBlocked
         } else {
             EtcdError::RateLimitExceeded
         })
+    }
+
+    /// Takes one call in advance, and waits until it is due. It holds no place in the queue,
+    /// because the stream that awaits it may not be polled for a long time.
+    pub(super) async fn reserve(self: &Arc<Self>) {
+        let Err(wait) = self.try_take() else { return };
+        self.exceeded.fetch_add(1, Relaxed);
+        if !self.limit.report_only {
+            self.refill().calls -= 1.0;
+            let mut if_canceled = Deposit { bucket: Arc::clone(self), calls: 1.0, bytes: 0.0 };
+            sleep(wait).await;
+            if_canceled.spend_calls();
+        }
     }
 
     async fn take_in_turn(self: &Arc<Self>) -> Deposit {
@@ -125,7 +133,7 @@ impl LimitBucket {
         }
         balance.calls -= 1.0;
         balance.bytes -= balance.mean_call_bytes;
-        Ok(Deposit { bucket: Arc::clone(self), bytes: balance.mean_call_bytes })
+        Ok(Deposit { bucket: Arc::clone(self), calls: 0.0, bytes: balance.mean_call_bytes })
     }
 
     pub(super) fn charge(&self, bytes: u64) {
@@ -164,6 +172,10 @@ impl LimitBucket {
 }
 
 impl Deposit {
+    fn spend_calls(&mut self) {
+        self.calls = 0.0;
+    }
+
     /// Replaces the deposit by the size of the call.
     pub(crate) fn settle(mut self, bytes: u64) {
         let mut balance = self.bucket.refill();
@@ -174,7 +186,9 @@ impl Deposit {
 
 impl Drop for Deposit {
     fn drop(&mut self) {
-        self.bucket.balance.lock().bytes += self.bytes;
+        let mut balance = self.bucket.balance.lock();
+        balance.calls += self.calls;
+        balance.bytes += self.bytes;
     }
 }
 
@@ -200,6 +214,17 @@ mod tests {
             assert_eq!(bucket.status().exceeded, 90);
             assert!(expected.contains(&(100 - bucket.status().rejected)));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reservations_follow_the_rate_and_canceled_ones_cost_nothing() {
+        let bucket =
+            LimitBucket::new(ClientLimit { calls_per_second: 1, ..ClientLimit::default() });
+        let (began, reserve) =
+            (Instant::now(), |count| join_all((0..count).map(|_| bucket.reserve())));
+        timeout(Duration::from_millis(10), reserve(100)).await.unwrap_err();
+        reserve(10).await;
+        assert_eq!(began.elapsed().as_secs_f64().round(), 10.0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use proto::admin::{ClientLimit, LimitStatus};
@@ -129,13 +130,14 @@ impl Member {
     /// Waits for as long as the rates require, because clients do not repeat a rejected watch. A
     /// block ends the whole stream.
     pub(crate) async fn admit_watch(&self, record: &CallRecord) {
-        'again: loop {
-            for bucket in self.limits_on(record).0 {
-                if bucket.wait().await.is_err() {
-                    continue 'again;
-                }
+        let mut changes = self.auth_changes();
+        loop {
+            let limits = self.limits_on(record);
+            tokio::select! {
+                biased;
+                _ = join_all(limits.0.iter().map(LimitBucket::reserve)) => return,
+                Ok(()) = changes.changed() => {}
             }
-            return;
         }
     }
 
