@@ -20,11 +20,12 @@ use super::keys::{CaName, PkiPaths, ServerNames, write_pki};
 use super::management::client;
 use super::records::StoreClient;
 use super::settings::{ClusterSettings, ServerRecord};
+use crate::server::repair::CONTACTS_FILE;
 
 const STATE_FILE: &str = "server.json";
 const STATE_VERSION: u64 = 1;
 /// The files that `init` and `join` create before the store member exists, in the order of removal.
-const SETUP_FILES: [&str; 4] = ["kubeconfig", "pki", "keyring.json", STATE_FILE];
+const SETUP_FILES: [&str; 5] = [CONTACTS_FILE, "kubeconfig", "pki", "keyring.json", STATE_FILE];
 
 /// The absolute path of a server's folder, which need not exist.
 #[derive(Debug, Clone)]

@@ -137,11 +137,11 @@ async fn finish(
         let error = own_program().args(["cluster", "run", "--data-dir"]).arg(folder).exec();
         return Err(error).context("cannot restart");
     }
-    if let (Err(_), RepairProgress::Denied(cause)) = (&result, &*context.repair.borrow()) {
-        result = Err(anyhow!(NeedsOperator(format!(
-            "the store's data is damaged or lost, and is not repaired because {cause}; `engram \
-             cluster join` adds this server again"
-        ))));
+    if let RepairProgress::Denied(cause) = &*context.repair.borrow() {
+        result = result.context(NeedsOperator(format!(
+            "the store's data is not repaired, because {cause}; remove this server if the cluster \
+             still lists it, and add it again with `engram cluster join`"
+        )));
     }
     // A damaged member may have been removed for its repair, which the next start continues.
     let sound =

@@ -23,7 +23,7 @@ use server::{RECENT_REPAIR, RepairDisk, RepairProgress, SelfRepair};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 
-const CONTACTS: &str = "repair-contacts";
+pub(crate) const CONTACTS_FILE: &str = "repair-contacts";
 
 /// The error with which a member stops when its repair is granted. The process then starts again.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ pub(super) fn prepare(
 ) -> Option<SelfRepair> {
     if !config.upkeep.auto_repair {
         // The contacts would miss a forced new cluster. The file usually does not exist.
-        drop(fs::remove_file(folder.join(CONTACTS)));
+        drop(fs::remove_file(folder.join(CONTACTS_FILE)));
         return None;
     }
     let has_peers = load_contacts(folder).is_some_and(|contacts| !contacts.peers.is_empty());
@@ -80,7 +80,7 @@ pub(super) fn prepare(
 }
 
 pub(crate) fn load_contacts(folder: &Path) -> Option<RepairContacts> {
-    let bytes = fs::read(folder.join(CONTACTS)).ok()?;
+    let bytes = fs::read(folder.join(CONTACTS_FILE)).ok()?;
     let (message, hash) = bytes.split_last_chunk::<32>()?;
     RepairContacts::decode(message).ok().filter(|_| Sha256::digest(message)[..] == *hash)
 }
@@ -97,7 +97,7 @@ impl RepairDisk for MemberFiles {
     }
 
     fn save_contacts(&self, contacts: &RepairContacts) -> io::Result<()> {
-        let (path, message) = (self.folder.join(CONTACTS), contacts.encode_to_vec());
+        let (path, message) = (self.folder.join(CONTACTS_FILE), contacts.encode_to_vec());
         let mut file = File::create(path.with_extension("new"))?;
         file.write_all(&[&message[..], &Sha256::digest(&message)].concat())?;
         file.sync_all()?;

@@ -24,10 +24,11 @@ use crate::cluster::folder::{FolderLock, LocalServer, ServerFolder, ServerState}
 use crate::cluster::keys::Keyring;
 use crate::cluster::parts::ServerParts;
 use crate::help;
+use crate::server::repair::CONTACTS_FILE;
 
 const WORKSPACE: &str = ".maintenance";
 const STATE_FILES: [&str; 3] = ["server.json", "keyring.json", "store"];
-const DERIVED_FILES: [&str; 2] = ["pki", "kubeconfig"];
+const DERIVED_FILES: [&str; 3] = ["pki", "kubeconfig", CONTACTS_FILE];
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(120);
 
