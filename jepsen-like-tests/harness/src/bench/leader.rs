@@ -9,7 +9,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::Bench;
 use super::load::{BenchLoad, LoadClient};
-use super::pair::ClusterPair;
+use super::pair::{ClusterPair, PerServer};
 use super::table::{BenchRow, Goal};
 use crate::pause;
 use crate::process::{Member, dial};
@@ -36,31 +36,28 @@ const fn thread_row(name: &'static str) -> BenchRow {
 }
 
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
-    let wants_threads = bench.wants(&Vec::from_iter(THREAD_ROWS.as_flattened()));
-    if !wants_threads && !bench.wants(&[&PAUSE]) {
-        return Ok(());
-    }
-    let (plan, programs) = (bench.plan, bench.programs);
-    let mut pair = ClusterPair::start(programs, &bench.folder.join("leader"), 3).await?;
-    if wants_threads {
-        measure_threads(bench, pair.engram()).await?;
+    let (plan, programs, folder) = (bench.plan, bench.programs, bench.folder.join("leader"));
+    if bench.wants(&Vec::from_iter(THREAD_ROWS.as_flattened())) {
+        measure_threads(bench, ClusterPair::start(programs, &folder, 3).await?.engram()).await?;
     }
     if bench.wants(&[&PAUSE]) {
-        // Election timeouts are random, so this row needs more rounds. The client gives up on a put
-        // early, because etcd would hold it for seven seconds.
-        let pauses = pair.alternate(2 * plan.rounds.max(1) - 1, async |members| {
-            let leader = find_leader(members).await?;
-            let load = BenchLoad::clientv3("put", 6, 5.0, plan.few_keys());
-            let load =
-                BenchLoad { extra_args: &["--timeout=250ms"], ..load }.start(programs, members)?;
-            pause::pause(Duration::from_millis(500)).await;
-            members[leader].kill()?;
-            let report = load.finish()?;
-            members[leader].start()?;
-            members[leader].ready().await?;
-            Ok(report.longest_gap_us as f64 / 1e6)
-        });
-        bench.add(&PAUSE, pauses.await?);
+        // The client gives up on a put early, because etcd would hold it for seven seconds.
+        let load = BenchLoad::clientv3("put", 6, 5.0, plan.few_keys());
+        let load = BenchLoad { extra_args: &["--timeout=250ms"], ..load };
+        let mut pauses = PerServer::default();
+        // Election timeouts are random, so this row needs more rounds. Each has new clusters,
+        // because a killed member of etcd does not always become ready again in time.
+        for _ in 0..4 * plan.rounds.max(1) - 3 {
+            let mut pair = ClusterPair::start(programs, &folder, 3).await?;
+            let round = pair.alternate(1, async |members| {
+                let (leader, load) = (find_leader(members).await?, load.start(programs, members)?);
+                pause::pause(Duration::from_millis(500)).await;
+                members[leader].kill()?;
+                Ok(load.finish()?.longest_gap_us as f64 / 1e6)
+            });
+            pauses.extend(round.await?);
+        }
+        bench.add(&PAUSE, pauses);
     }
     Ok(())
 }
