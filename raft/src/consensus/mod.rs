@@ -110,6 +110,8 @@ pub(crate) struct Core {
     pub(crate) is_unfit: AtomicBool,
     /// Whether this member is low on disk space; see [`Consensus::set_disk_low`].
     pub(crate) is_disk_low: AtomicBool,
+    /// Signals a pre-vote from a member with a shorter log, which cannot get this member's vote.
+    pub(crate) rival_lags: tokio::sync::Notify,
     /// The time at which this member last requested pre-votes.
     pub(crate) campaigned_at: parking_lot::Mutex<Option<Instant>>,
     pub(crate) transfers: crate::consensus::election::transfer::Transfers,

@@ -151,6 +151,9 @@ impl Handler {
             let rival = (request.vote.leader_id.voted_for, request.last_log_id);
             self.core.raft.pre_vote(request).await.map(|mut response| {
                 response.vote_granted &= !wins_tie(&self.core, response.last_log_id, rival);
+                if response.last_log_id > rival.1 {
+                    self.core.rival_lags.notify_one();
+                }
                 response
             })
         } else {

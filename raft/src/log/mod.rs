@@ -16,7 +16,7 @@ mod fuzz;
 mod handle;
 mod inspect;
 mod memory_files;
-pub(crate) mod newest_segment;
+mod newest_segment;
 mod recover;
 mod seal;
 mod state;

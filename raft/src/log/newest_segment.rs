@@ -47,8 +47,3 @@ impl NewestSegment {
         bytes
     }
 }
-
-/// Removes the record, so that a forced new cluster can start from whatever is left of the log.
-pub(crate) fn forget(files: &dyn LogFiles) -> io::Result<()> {
-    NewestSegment::read(files)?.map_or(Ok(()), |_| files.remove(FILE))
-}

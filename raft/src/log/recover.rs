@@ -312,7 +312,9 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         let length =
             if last == Some(newest.number) { self.files.open(&name)?.length_bytes()? } else { 0 };
         if length < newest.length_bytes {
-            let problem = "the newest segment is missing or was cut short".to_owned();
+            let problem = "the newest segment is missing or was cut short (to force a new cluster \
+                           from the rest, delete the file newest-segment)"
+                .to_owned();
             return Err(self.damaged(&name, length, problem));
         }
         Ok(())

@@ -124,9 +124,6 @@ async fn start_on(
 ) -> Result<(Consensus, Reader), StartError> {
     let blocking = state.blocking;
     let applied = state.reader.applied();
-    if config.force_new_cluster {
-        log::newest_segment::forget(&*parts.log_files)?;
-    }
     let (log, running_log) =
         open_log(&identity, &parts, config.log_limits, applied, blocking).await?;
     let guard = ForceGuard {
@@ -372,6 +369,7 @@ fn assemble(
         log_disk_hangs: AtomicBool::new(false),
         is_unfit: AtomicBool::new(false),
         is_disk_low: AtomicBool::new(false),
+        rival_lags: tokio::sync::Notify::new(),
         campaigned_at: parking_lot::Mutex::new(None),
         transfers: Transfers::default(),
         links,

@@ -3,6 +3,7 @@
 mod cluster;
 mod delayed_appends;
 mod disk_rollback;
+mod failover;
 mod force_once;
 mod high_latency;
 mod identities;

@@ -58,7 +58,12 @@ fn with_vote(files: &MemoryLogFiles, owner: LogOwner, vote: Option<Bytes>) -> Me
         (log, driver)
     };
     let left = MemoryLogFiles::new();
-    for name in files.list().expect("a list").iter().filter(|name| !name.ends_with(".log")) {
+    for name in files
+        .list()
+        .expect("a list")
+        .iter()
+        .filter(|name| !name.ends_with(".log") && *name != "newest-segment")
+    {
         if let Some(content) = files.read_file(name).expect("read") {
             left.write_file(name, &content).expect("written");
         }

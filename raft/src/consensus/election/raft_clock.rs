@@ -100,26 +100,27 @@ pub(crate) async fn campaign(core: Arc<Core>) {
     let own = core.identity.member_id().0;
     let mut waits = ElectionWaits::new(core.config.timing, core.config.seed);
     let mut heard = Instant::now();
-    let (mut wait, mut is_first_wait) = (waits.first(), true);
+    // The vote for which the wait was drawn. It is `None` during the shortened first wait.
+    let (mut wait, mut drawn_for) = (waits.first(), None);
     loop {
-        tokio::select! {
+        let needed = tokio::select! {
             biased;
             () = core.stopped() => return,
-            () = tokio::time::sleep_until(heard + wait + unfit_delay(&core)) => {}
-        }
+            () = tokio::time::sleep_until(heard + wait + unfit_delay(&core)) => wait,
+            () = core.rival_lags.notified() => core.config.timing.election(),
+        } + unfit_delay(&core);
         let state = core.raft.with_raft_state(|state| {
-            (
-                time_since_leader_contact(state),
-                state.server_state,
-                state.vote_ref().leader_id.voted_for,
-            )
+            (time_since_leader_contact(state), state.server_state, state.vote_ref().leader_id)
         });
-        let Ok((silence, role, voted_for)) = state.await else { return };
-        if silence < wait + unfit_delay(&core) {
-            // The shortened first election timeout no longer applies once this member hears from a
-            // leader or votes for another candidate.
-            if is_first_wait && voted_for != own {
-                (wait, is_first_wait) = (waits.next(), false);
+        let Ok((silence, role, vote)) = state.await else { return };
+        if heard.elapsed() < needed {
+            continue;
+        }
+        if silence < needed {
+            // The shortened first wait ends with a vote for another member. Each later vote needs
+            // a new draw too, or the losers of an election would keep their long waits.
+            if drawn_for != Some(vote) && vote.voted_for != own {
+                (wait, drawn_for) = (waits.next(), Some(vote));
             }
             heard = Instant::now() - silence;
             continue;
@@ -133,7 +134,7 @@ pub(crate) async fn campaign(core: Arc<Core>) {
                 return;
             }
         }
-        (heard, wait, is_first_wait) = (Instant::now(), waits.next(), false);
+        (heard, wait, drawn_for) = (Instant::now(), waits.next(), Some(vote));
     }
 }
 
