@@ -110,16 +110,17 @@ pub(crate) async fn campaign(core: Arc<Core>) {
             () = core.rival_lags.notified() => core.config.timing.election(),
         } + unfit_delay(&core);
         let state = core.raft.with_raft_state(|state| {
-            (time_since_leader_contact(state), state.server_state, state.vote_ref().leader_id)
+            (time_since_leader_contact(state), state.server_state, *state.vote_ref())
         });
         let Ok((silence, role, vote)) = state.await else { return };
         if heard.elapsed() < needed {
             continue;
         }
         if silence < needed {
-            // The shortened first wait ends with a vote for another member. Each later vote needs
-            // a new draw too, or the losers of an election would keep their long waits.
-            if drawn_for != Some(vote) && vote.voted_for != own {
+            // The shortened first wait ends with a vote for another member. A long wait is kept
+            // during an election, which helps on slow disks, but not for the next failover.
+            let needs_draw = drawn_for.is_none_or(|earlier| vote.committed && earlier != vote);
+            if needs_draw && vote.leader_id.voted_for != own {
                 (wait, drawn_for) = (waits.next(), Some(vote));
             }
             heard = Instant::now() - silence;
