@@ -79,7 +79,8 @@ async fn grpc_reflection_lists_services_and_descriptors() {
     for name in ["etcdserverpb.KV", "v3lockpb.Lock", "grpc.health.v1.Health"] {
         assert!(names.contains(&name), "{names:?}");
     }
-    assert!(!names.iter().any(|name| name.contains("engram")), "{names:?}");
+    let own = Vec::from_iter(names.into_iter().filter(|name| name.contains("engram")));
+    assert_eq!(own, ["engram.admin.Admin"]);
     let MessageResponse::FileDescriptorResponse(_) = next().await else { panic!("a file") };
 }
 
