@@ -148,7 +148,7 @@ async fn large_pod_template_is_not_copied_for_pods_that_are_never_created() {
         cluster.wait_for(&events, ".items[*].reason", "FailedCreate").await;
         cluster.kubectl.ok(&format!("delete {kind}/{name}")).await;
     }
-    let growth = cluster.peak_memory_mib() - before;
+    let growth = cluster.peak_memory_mib().saturating_sub(before);
     assert!(growth < 200, "{growth} MiB");
 }
 

@@ -142,7 +142,7 @@ async fn max_replica_workloads_are_rate_limited_and_do_not_delay_other_namespace
         let count = cluster.count(&pods(kind), "\"no\":\"node\"").await as u64;
         assert!(count <= 20 * (began.elapsed().as_secs() + 2), "{kind}: {count} pods");
     }
-    let grown_mib = cluster.peak_memory_mib() - before_mib;
+    let grown_mib = cluster.peak_memory_mib().saturating_sub(before_mib);
     assert!(grown_mib < 1024, "{grown_mib} MiB");
     cluster.assert_all_objects_were_read().await;
 }
@@ -159,7 +159,7 @@ async fn many_env_vars_referencing_a_large_annotation_use_bounded_memory() {
     cluster.create(PODS, &pod).await;
     cluster.wait_for(&format!("{PODS}/p"), "\"containerID\"", 1).await;
     cluster.send("GET", &format!("{PODS}/p/log?limitBytes=100"), String::new()).await;
-    let grown_mib = cluster.peak_memory_mib() - before_mib;
+    let grown_mib = cluster.peak_memory_mib().saturating_sub(before_mib);
     assert!(grown_mib < 256, "{grown_mib} MiB");
 }
 

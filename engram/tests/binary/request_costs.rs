@@ -195,7 +195,7 @@ async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
         (Request::new("POST", &definitions, JSON, long_path), "unknown field"),
     ] {
         let HttpReply { code, text, .. } = server.send("ann", &request).await;
-        let grown_mib = server.peak_memory_mib() - before_mib;
+        let grown_mib = server.peak_memory_mib().saturating_sub(before_mib);
         assert!(grown_mib < 256, "{reason}: {grown_mib} MiB");
         assert!(code == 400 && text.contains(reason), "{code} {text:.500}");
     }
@@ -223,7 +223,7 @@ async fn lists_and_deletions_decode_one_object_at_a_time() {
         let request = Request::new(method, &format!("{REVISIONS}?{query}"), JSON, "");
         let reply = server.send("ann", &Request { accept, ..request }).await;
         assert_eq!(reply.text.matches("creationTimestamp").count(), 20, "{:.500}", reply.text);
-        let grown_mib = server.peak_memory_mib() - before_mib;
+        let grown_mib = server.peak_memory_mib().saturating_sub(before_mib);
         assert!(grown_mib < 150, "{method} {query} {accept}: {grown_mib} MiB");
     }
 }
