@@ -283,6 +283,13 @@ get_cargo_deny() {
   make_link "$home/bin/cargo-deny" "$cache/tools/bin/cargo-deny"
 }
 
+get_seaweedfs() {
+  local home=$cache/tools/seaweedfs
+  from_conda "$home" seaweedfs=4.18
+  install peers/seaweedfs/start-s3.sh "$home/bin/start-s3"
+  make_link "$home/bin/start-s3" "$cache/peers/bin/start-s3"
+}
+
 get_linters() { :; }
 
 # Debian 12 has the same version. Without micromamba, another system gets the version of its own package.

@@ -57,6 +57,16 @@ groups:
     for: 0m
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.instance }} reports that an automatic repair has failed"}
+  - alert: EngramBackupBehind
+    expr: engram_backup_gap_seconds{job=~"engram.*"} > 60 or engram_backup_failing{job=~"engram.*"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} cannot keep its {{ $labels.archive }} archive current"}
+  - alert: EngramBackupRehearsalFailed
+    expr: engram_backup_rehearsal_failed{job=~"engram.*"} == 1
+    for: 0m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} could not restore its {{ $labels.archive }} archive"}
   - alert: EngramPrefixQuotaNearlyFull
     expr: engram_prefix_quota_max_ratio{job=~"engram.*"} > 0.9
     for: 5m

@@ -6,13 +6,15 @@ use std::process::ExitCode;
 use server::config::nearest;
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
 
-const COMMANDS: [&str; 12] = [
+const COMMANDS: [&str; 14] = [
     "dev",
     "cluster",
     "server",
     "apiserver",
     "controllers",
     "node",
+    "backup",
+    "past",
     "ctl",
     "util",
     "bench",
@@ -37,6 +39,8 @@ Usage: engram <command> [flags]
   apiserver    serve the Kubernetes API over any etcd v3; takes kube-apiserver's flags
   controllers  run controllers, scheduler and simulated nodes against a Kubernetes API
   node         make this machine a node that runs containers (the first: dev --containers)
+  backup       list a backup archive, or restore a store to any time in it
+  past         show who changed a Kubernetes object, read a past state, or undelete
   ctl          all etcdctl commands for a running store, plus top, doctor, member replace
   util         inspect the data directory of a stopped member
   bench        benchmark a running store
@@ -107,4 +111,35 @@ pub(crate) fn print_stdout(text: &str) -> ExitCode {
 pub(crate) fn print_error(text: &str) {
     // A failed write to standard error cannot be reported.
     drop(writeln!(std::io::stderr().lock(), "engram: {text}"));
+}
+
+/// Prints a command's error, if any, and returns its exit code.
+pub(crate) fn finish(result: anyhow::Result<()>) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    print_error(&format!("{error:#}"));
+    ExitCode::FAILURE
+}
+
+/// Aligns the cells of a table, and returns its lines. Control characters are escaped.
+pub(crate) fn align_columns<const N: usize>(
+    headers: [&str; N],
+    rows: Vec<[String; N]>,
+) -> Vec<String> {
+    let rows = [headers.map(str::to_owned)].into_iter().chain(rows);
+    let rows = Vec::from_iter(rows.map(|row| row.map(|cell| escape_controls(&cell))));
+    let widths: [usize; N] =
+        std::array::from_fn(|at| rows.iter().map(|row| row[at].chars().count()).max().unwrap_or(0));
+    let align = |row: &[String; N]| {
+        let cells =
+            row.iter().zip(widths).map(|(cell, width)| format!("{cell:0$}  ", width.min(200)));
+        format!("{}\n", String::from_iter(cells).trim_end())
+    };
+    rows.iter().map(align).collect()
+}
+
+/// Keeps stored text from controlling the terminal.
+pub(crate) fn escape_controls(text: &str) -> String {
+    text.chars()
+        .map(|it| if it.is_control() { it.escape_default().to_string() } else { it.to_string() })
+        .collect()
 }

@@ -3,14 +3,17 @@
 //! implementations and connects them.
 
 mod apiserver;
+mod backup;
 mod cluster;
 mod component;
+mod confirm;
 mod controllers;
 mod dev;
 mod help;
 mod logging;
 mod manual;
 mod node;
+mod past;
 mod server;
 mod system;
 
@@ -66,12 +69,14 @@ fn run_command() -> ExitCode {
     }
     let Some(command) = args.next() else { return help::print() };
     match command.to_str().unwrap_or_default() {
-        "dev" => dev::run(args),
+        "dev" => dev::run(args, cluster::find_encryption),
         "cluster" => cluster::run(args),
         "server" => server::run(args, server::CalledAs::Engram),
         "apiserver" => apiserver::run(args),
         "controllers" => controllers::run(args, controllers::CalledAs::Engram),
         "node" => node::run(args),
+        "backup" => backup::run(args),
+        "past" => past::run(args),
         "ctl" => cluster_tools::ctl::run(args, CalledAs::Engram, CTL_HELPERS),
         "util" => cluster_tools::util::run(args, CalledAs::Engram, wiring::STATE_OPENERS),
         "bench" => cluster_tools::bench::run(args),

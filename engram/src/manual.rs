@@ -11,7 +11,7 @@ use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use cluster_tools::{ToolError, manual};
 
 use crate::component::flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
-use crate::{apiserver, cluster, controllers, dev, help, node};
+use crate::{apiserver, backup, cluster, controllers, dev, help, node, past};
 
 /// Prints the completion script for the shell that the arguments name.
 pub(crate) fn completions(mut args: impl Iterator<Item = OsString>) -> ExitCode {
@@ -86,6 +86,8 @@ fn tree() -> Command {
                 .args(controller_flags.filter_map(component_arg)),
         )
         .subcommand(named("node", node::NodeCommand::command()))
+        .subcommand(named("backup", backup::BackupCommand::command()))
+        .subcommand(named("past", past::PastCommand::command()))
         .subcommand(named("ctl", cluster_tools::ctl::command()))
         .subcommand(named("util", cluster_tools::util::command()))
         .subcommand(named("bench", cluster_tools::bench::command()))

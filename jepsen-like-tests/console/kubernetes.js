@@ -57,6 +57,31 @@ export const KUBERNETES_TESTS = {
     await tab.sees("pre", password);
   },
 
+  async "the history shows authors and differences, and hides Secrets"(tab, cluster) {
+    const member = await cluster.dev("--history");
+    await member.call("engram/versions");
+    const password = base64("sesame");
+    await cluster.create("/api/v1/namespaces/default/secrets", { metadata: { name: "vault" }, data: { password } });
+    await cluster.create("/api/v1/namespaces/default/pods", {
+      metadata: { name: "web", annotations: { note: MARKUP } },
+      spec: { containers: [{ name: "c", image: "shop:1" }] },
+    });
+    await tab.open(member, "objects");
+    await tab.sees("tr", "Running");
+    await tab.click("web");
+    await tab.click("All changes");
+    await tab.sees("tr", /updated.*scheduler.*\+ spec.nodeName/);
+    await tab.sees("tr", /created.*admin.*shop:1/);
+    await tab.looksRight("history");
+    await tab.click("History");
+    await tab.sees("label", "Prefix");
+    await tab.submit({ Prefix: "/registry/secrets/" });
+    await tab.sees("tr", "vaultcreated");
+    await tab.click("/registry/secrets/default/vault");
+    await tab.sees("tr", "(hidden)");
+    await tab.lacks(password);
+  },
+
   async "protobuf, encrypted, custom and malformed objects are listed"(tab, cluster) {
     const member = await cluster.store();
     const values = {

@@ -26,7 +26,8 @@ const ETCD: &[&str] = &[
     "etcd/watch.proto",
 ];
 
-const ENGRAM: &[&str] = &["engram/admin.proto", "engram/log.proto", "engram/peer.proto"];
+const ENGRAM: &[&str] =
+    &["engram/admin.proto", "engram/archive.proto", "engram/log.proto", "engram/peer.proto"];
 
 /// The response messages that carry already encoded key-values.
 const SPLICED: &[&str] = &["DeleteRangeResponse", "PutResponse", "TxnResponse"];

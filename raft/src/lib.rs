@@ -57,7 +57,7 @@ pub use identity::{
     ClusterId, DataMark, Identity, IdentityError, added_member_id, cluster_id, static_member_id,
 };
 pub use leadership::Leadership;
-pub use parts::{ConsensusParts, Publisher, RuntimeChoice};
+pub use parts::{ConsensusParts, Publisher, RuntimeChoice, StateStep};
 pub use peer::memory_network::MemoryNetwork;
 pub use peer::url::PeerUrl;
 pub use peer::{

@@ -6,6 +6,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use proto::archive::Position;
+use proto::log::Batch;
 use store::engine::Engines;
 use store::{AppliedBatch, Revision};
 
@@ -36,6 +38,19 @@ pub trait Publisher: Send + Sync {
 
     /// Reports that the whole state was replaced by a snapshot at `revision`.
     fn installed(&self, revision: Revision);
+    /// Reports each new position of the state, including the first, and the step that led to it.
+    fn advanced(&self, _: Position, _: StateStep<'_>) {}
+}
+
+/// The way in which the state reached a position.
+#[derive(Clone, Copy, Debug)]
+pub enum StateStep<'a> {
+    /// The state was opened, or replaced by a snapshot.
+    Replaced,
+    /// An entry without commands was applied.
+    Empty,
+    /// A batch was applied, with this result.
+    Batch(&'a Batch, &'a AppliedBatch),
 }
 
 /// The dependencies needed to start a member.

@@ -31,6 +31,7 @@ export async function showDetail(dialog, params) {
       muted(`Version ${kv.version}`),
       kv.version === "1" ? "" : linkButton("Previous version", { key, revision: before }),
       revision ? linkButton("Latest version", { key }) : "",
+      element("a", { className: "button", href: `#history?${new URLSearchParams({ of: key })}` }, "All changes"),
     );
     content.append(facts(kv), versions);
     const object = parseJson(kv.value);

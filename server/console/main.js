@@ -4,6 +4,7 @@ import { needsSignIn, signIn, signOut, userName } from "./api.js";
 import { showDetail } from "./detail.js";
 import { box, element, muted, update } from "./dom.js";
 import { showEvents } from "./events.js";
+import { showHistory } from "./history.js";
 import { showKeys } from "./keys.js";
 import { showLoad } from "./load.js";
 import { showObjects } from "./objects.js";
@@ -18,6 +19,7 @@ const VIEWS = [
   { name: "watches", title: "Watches", show: showWatches },
   { name: "objects", title: "Objects", show: showObjects },
   { name: "events", title: "Events", show: showEvents },
+  { name: "history", title: "History", show: showHistory },
 ];
 
 /** @param {string} id */

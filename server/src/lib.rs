@@ -37,6 +37,7 @@ pub use api::listeners::{
 pub use api::metrics::ProcessStats;
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use founding::check_founding;
+pub use member::backup::{BackupHooks, ReadClusterKeys};
 pub use member::disk_space::VolumeSpace;
 pub use member::error::ServeError;
 pub use member::health::DAMAGE_ADVICE;

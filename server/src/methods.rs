@@ -151,6 +151,7 @@ pub const METHODS: &[Method] = &[
     method(Service::Admin, "History", Unary),
     method(Service::Admin, "Load", Unary),
     method(Service::Admin, "Sizes", Unary),
+    method(Service::Admin, "Versions", Unary),
     method(Service::Admin, "LimitList", Unary),
     method(Service::Admin, "LimitChange", Unary),
     method(Service::Admin, "RepairReset", Unary),

@@ -140,7 +140,20 @@ fn is_empty_at(root: &Root, revision: i64) -> bool {
 /// A checksum over all that is replicated, from the rows: the history as `HashKV` sees it, leases,
 /// members, alarms, users and roles. What each member does in its own time does not count.
 pub(crate) fn hash_state(root: &Root) -> Result<u32, StorageError> {
-    let mut crc = hash_kv(root, root.revision, root.compacted)?.hash;
+    Ok(append_other_state(root, hash_kv(root, root.revision, root.compacted)?.hash))
+}
+
+/// Does the same as [`hash_state`], without the members and their alarms.
+pub(crate) fn hash_restorable(root: &Root) -> Result<u32, StorageError> {
+    // This hash must not depend on the progress of the physical compaction.
+    let hashing = IncrementalHash::new(root, root.revision, root.compacted);
+    let mut hashing = IncrementalHash { keeps_nothing: false, ..hashing };
+    hashing.step(root, HistorySource::Rows, usize::MAX)?;
+    let (alarms, members) = Default::default();
+    Ok(append_other_state(&Root { alarms, members, ..root.clone() }, hashing.crc))
+}
+
+fn append_other_state(root: &Root, mut crc: u32) -> u32 {
     for lease in root.leases.all() {
         for number in [lease.id.0, lease.granted_ttl_s, lease.remaining_ttl_s] {
             crc = crc32c::crc32c_append(crc, &number.to_be_bytes());
@@ -160,5 +173,5 @@ pub(crate) fn hash_state(root: &Root) -> Result<u32, StorageError> {
     }
     let switch = [u8::from(root.auth.enabled)];
     let crc = crc32c::crc32c_append(crc, &switch);
-    Ok(crc32c::crc32c_append(crc, &root.auth.revision.to_be_bytes()))
+    crc32c::crc32c_append(crc, &root.auth.revision.to_be_bytes())
 }

@@ -51,7 +51,9 @@ pub use error::StorageError;
 pub use event::{Event, EventKind, EventLimits, RevisionEvents};
 pub use import::{Import, ImportedHead};
 pub use leases::LeaseInfo;
-pub use outcome::{AppliedBatch, ApplyError, AuthEffect, Outcome, Response, ResponseMode};
+pub use outcome::{
+    AppliedBatch, ApplyError, AuthEffect, OtherEffect, Outcome, Response, ResponseMode,
+};
 pub use read_error::ReadError;
 pub use reader::Reader;
 pub use reader::export::{Export, ExportedHead, VisitChange};

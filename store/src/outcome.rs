@@ -108,6 +108,9 @@ pub struct Outcome {
     pub revision: Revision,
 }
 
+/// The position of a command in its batch, and one of its effects that no event shows.
+pub type OtherEffect = (usize, proto::archive::effect::Kind);
+
 /// The result of applying one log entry.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AppliedBatch {
@@ -115,6 +118,8 @@ pub struct AppliedBatch {
     pub outcomes: Vec<Outcome>,
     /// The consecutive revisions that the entry created, each with its changes.
     pub events: Vec<RevisionEvents>,
+    /// The changes of leases, users, roles and the compacted revision, in order.
+    pub other_effects: Vec<OtherEffect>,
     /// The state digest after the entry.
     pub digest: Digest,
     /// The store's revision after the entry.

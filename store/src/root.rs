@@ -8,6 +8,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use proto::archive::Position;
 use proto::etcdserverpb::AlarmMember;
 use proto::log::MemberAttributes;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
@@ -145,6 +146,12 @@ impl Root {
             auth_enabled: self.auth.enabled,
             auth_revision: self.auth.revision,
         }
+    }
+
+    /// Returns the position of this state in a backup archive, without a time.
+    pub(crate) fn position(&self) -> Position {
+        let index = self.applied.unwrap_or_default().index;
+        Position { index, digest: self.digest.0, revision: self.revision, time_ms: 0 }
     }
 
     /// Returns the applied state, which the raft crate needs after a restart.

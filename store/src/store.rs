@@ -95,6 +95,11 @@ impl Store {
         Reader::new(self.published.clone())
     }
 
+    /// Returns the position of the state in a backup archive, without a time.
+    pub fn position(&self) -> proto::archive::Position {
+        self.root.position()
+    }
+
     /// Returns the applied log position, membership and digest.
     pub fn applied(&self) -> AppliedState {
         self.root.applied_state()
@@ -114,7 +119,7 @@ impl Store {
     ) -> Result<AppliedBatch, StorageError> {
         let before = self.root.revision;
         let mut applying = self.begin(log_id, response_mode);
-        let outcomes = applying.apply_batch(batch)?;
+        let (outcomes, other_effects) = applying.apply_batch(batch)?;
         let events = self.commit(applying.finish())?;
         let Root { digest, revision, .. } = *self.root;
         assert_eq!(
@@ -122,7 +127,7 @@ impl Store {
             events.len() as i64,
             "entry {log_id} must have events for each revision after {before}"
         );
-        Ok(AppliedBatch { outcomes, events, digest, revision: Revision(revision) })
+        Ok(AppliedBatch { outcomes, events, other_effects, digest, revision: Revision(revision) })
     }
 
     /// Applies an entry without commands, which changes only the applied position and the digest.

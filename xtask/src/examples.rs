@@ -15,8 +15,8 @@
 //!
 //! `<!-- run: unseen COMMAND -->` is a block that readers do not see, and `<!-- run: stop -->`
 //! stops the newest background block. A page that has the line `<!-- run: sandbox -->` starts
-//! containers, as [`sandbox`] describes. A page that has [`KUBERNETES_MARK`] runs only where
-//! Kubernetes' own control plane has been built.
+//! containers, as [`sandbox`] describes. A page that has one of [`PROGRAM_MARKS`] runs only
+//! where that program is present.
 
 mod sandbox;
 
@@ -40,8 +40,11 @@ const VARIABLES_FILE: &str = ".exported-variables";
 /// The number of pages that run in parallel. Pages mostly wait for timers, and each has its own
 /// ports and directory.
 const PAGES_AT_ONCE: usize = 3;
-/// Marks a page that starts the upstream kube-apiserver.
-const KUBERNETES_MARK: &str = "<!-- run: with Kubernetes -->";
+/// The mark of a page that starts an optional program, that program, and its row of `make fetch`.
+const PROGRAM_MARKS: [[&str; 3]; 2] = [
+    ["<!-- run: with Kubernetes -->", "kube-apiserver", "kubernetes"],
+    ["<!-- run: with S3 -->", "start-s3", "seaweedfs"],
+];
 
 /// How a block runs.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -80,10 +83,12 @@ pub(crate) fn run(root: &Path, filters: &[String]) -> Result<bool> {
         [sandbox::INSIDE] => return run_in_sandbox(root, &with_containers),
         _ => bail!("`readme` has one flag: --sandbox"),
     }
-    if !programs::peers()?.join("kube-apiserver").is_file() {
-        let needs_kubernetes = |text: &str| text.lines().any(|line| line == KUBERNETES_MARK);
-        for (path, _) in plain.extract_if(.., |(_, text)| needs_kubernetes(text)) {
-            programs::not_run(&path, "kube-apiserver is missing: run `make fetch WHAT=kubernetes`");
+    for [mark, program, row] in PROGRAM_MARKS {
+        let is_missing = !programs::peers()?.join(program).is_file();
+        for (path, _) in
+            plain.extract_if(.., |(_, text)| is_missing && text.lines().any(|it| it == mark))
+        {
+            programs::not_run(&path, &format!("{program} is missing: run `make fetch WHAT={row}`"));
         }
     }
     // When all pages run, the suite "pages with containers" covers these pages, so they are not
@@ -163,7 +168,7 @@ fn parse_blocks(text: &str) -> Result<Vec<Block>> {
                 blocks.push(Block { line: number + 1, mode: Mode::Stop, ..Block::default() });
             } else if let Some(machine) = directive.strip_prefix("on ") {
                 next.machine = Some(machine.to_owned());
-            } else if line != sandbox::MARK && line != KUBERNETES_MARK {
+            } else if line != sandbox::MARK && PROGRAM_MARKS.iter().all(|it| it[0] != line) {
                 next.mode =
                     parse_mode(directive).with_context(|| format!("line {}", number + 1))?;
             }
@@ -210,6 +215,8 @@ struct PageRun {
     /// The etcd client port. The next port is also free and serves as the peer port.
     client_port: u16,
     kube_port: u16,
+    /// The first of the eight ports of an S3 server.
+    s3_port: u16,
     is_in_sandbox: bool,
     background: Vec<Child>,
 }
@@ -220,14 +227,16 @@ impl PageRun {
         let folder = std::env::temp_dir().join(format!("engram-documents-{client_port}"));
         std::fs::create_dir_all(&folder)?;
         let kube_port = programs::free_ports(1)?[0];
+        let s3_port = programs::free_port_with(&[1, 2, 3, 4, 5, 6, 7])?;
         let (root, background) = (root.to_owned(), Vec::new());
-        Ok(Self { root, folder, client_port, kube_port, is_in_sandbox: false, background })
+        Ok(Self { root, folder, client_port, kube_port, s3_port, is_in_sandbox: false, background })
     }
 
     /// Replaces the default ports in `text` with the ports of this run.
     fn with_ports(&self, text: &str) -> String {
         let (client, kube) = (self.client_port, self.kube_port);
-        let ports = [("2379", client), ("2380", client + 1), ("6443", kube)];
+        let ports =
+            [("2379", client), ("2380", client + 1), ("6443", kube), ("8333", self.s3_port)];
         let first = |text: &str| {
             let found = ports
                 .iter()

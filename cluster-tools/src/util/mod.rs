@@ -10,6 +10,7 @@ mod etcd_log;
 mod file;
 mod folder;
 mod log;
+mod past;
 mod print;
 mod refound;
 mod replay;
@@ -30,8 +31,10 @@ use store::engine::Engine;
 
 use self::folder::DataDir;
 pub use self::folder::reject_unfinished_restore;
+pub use self::past::{PastRestore, progress_bar};
 use self::print::Format;
 pub use self::refound::Refounding;
+pub use self::restore::RestoreIdentity;
 pub use self::take_over::{TakeOver, TakenOver, take_over};
 use crate::{CalledAs, ToolError};
 

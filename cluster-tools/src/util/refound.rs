@@ -12,6 +12,7 @@ use raft::log::RealLogFiles;
 use raft::{InitialMember, RestorePlan};
 use store::{Import, ImportedHead, Reader, ResponseMode, Revision, StorageError, Store};
 
+use super::past::{PastRestore, finish_compaction, progress_bar};
 use super::restore::{damaged_error, import_leases_alarms_and_auth, imported_head};
 use super::{StateOpeners, folder, source};
 use crate::ToolError;
@@ -46,6 +47,16 @@ impl Refounding<'_> {
         })
     }
 
+    /// Creates the member from an archive. *Durability*: its files are durable on return.
+    pub fn import_past(
+        self,
+        states: StateOpeners,
+        state: &archive::PastState,
+    ) -> Result<(), ToolError> {
+        let progress = progress_bar("restoring");
+        self.create(states, |import| PastRestore { state, revision: None }.fill(import, &progress))
+    }
+
     /// Creates the member from an open state. *Durability*: its files are durable on return.
     pub fn import_state(self, states: StateOpeners, state: &Reader) -> Result<(), ToolError> {
         self.create(states, |import| copy_state(state, import).map_err(damaged_error))
@@ -69,7 +80,7 @@ impl Refounding<'_> {
         let import = Import::new(engine, restored.applied, restored.membership.clone());
         let mut import = import.map_err(damaged_error)?;
         let head = ImportedHead { compacted: Some(self.revision), ..fill(&mut import)? };
-        let store = import.finish(head).map_err(damaged_error)?;
+        let store = import.finish(head).and_then(finish_compaction).map_err(damaged_error)?;
         apply_as_root(store, self.writes).map_err(damaged_error)?;
         // Order: the log is bound to the member's identity only after the state is durable.
         raft::bind_restored(&RealLogFiles::open(&locked.log())?, &restored, plan.seed)

@@ -13,7 +13,7 @@ use bbolt::etcd::{Contents, HistoryChange};
 use clap::Args;
 use raft::log::RealLogFiles;
 use raft::{InitialMember, PeerUrl, RestorePlan};
-use store::{Import, ImportedHead, LeaseId, LeaseInfo, Revision, StorageError};
+use store::{Import, ImportedHead, LeaseId, LeaseInfo, LogId, Revision, StorageError};
 use tonic::codegen::http::Uri;
 
 use super::replay::replay;
@@ -23,7 +23,7 @@ use crate::ToolError;
 
 /// The identity of the restored member. The flag names match etcdutl's.
 #[derive(Debug, Args)]
-pub(super) struct RestoreIdentity {
+pub struct RestoreIdentity {
     /// Human-readable name for this member.
     #[arg(long, default_value = "default")]
     name: String,
@@ -118,20 +118,34 @@ fn restore(
         return Err(ToolError::Usage(text.to_owned()));
     }
     let plan = identity.plan()?;
-    let restored =
-        raft::build_restored_state(&plan).map_err(|error| ToolError::Usage(error.to_string()))?;
     let history = open()?;
     if bump.bump_revision > 0 && !history.later.commands.is_empty() {
         let text = "--bump-revision: etcd's database is behind its log: import without the flag, save \
                     a snapshot, and restore it with the flag";
         return Err(ToolError::Usage(text.to_owned()));
     }
+    create_member(states, identity, &plan, |import, applied| {
+        let store =
+            replay(import_database(import, &history.database, bump)?, applied, &history.later)?;
+        // A closed output must not undo the import.
+        drop(history.later.print_remarks());
+        Ok(store)
+    })
+}
+
+/// Creates a member's data directory with the state that `fill` imports at the given log entry.
+pub(super) fn create_member(
+    states: StateOpeners,
+    identity: &RestoreIdentity,
+    plan: &RestorePlan,
+    fill: impl FnOnce(Import, LogId) -> Result<store::Store, ToolError>,
+) -> Result<(), ToolError> {
+    let restored = build_state(plan)?;
     let data_dir = identity.data_dir();
     let locked = folder::create(&data_dir, identity.wal_dir.clone())?;
     let imported = (states.write)(&locked.state()).map_err(damaged_error).and_then(|engine| {
         let import = Import::new(engine, restored.applied, restored.membership.clone());
-        let store = import_database(import.map_err(damaged_error)?, &history.database, bump)?;
-        replay(store, restored.applied, &history.later)
+        fill(import.map_err(damaged_error)?, restored.applied)
     });
     let store = match imported {
         Ok(store) => store,
@@ -146,7 +160,6 @@ fn restore(
         .map_err(|error| ToolError::Damaged(error.to_string()))?;
     locked.finish()?;
     let reader = store.reader();
-    history.later.print_remarks()?;
     line(format_args!(
         "restored revision {}, compacted {}, {} keys, {} leases",
         reader.revision(),
@@ -228,14 +241,19 @@ pub(super) fn damaged_error(error: StorageError) -> ToolError {
     ToolError::Damaged(error.to_string())
 }
 
+fn build_state(plan: &RestorePlan) -> Result<raft::RestoredState, ToolError> {
+    raft::build_restored_state(plan).map_err(|error| ToolError::Usage(error.to_string()))
+}
+
 impl RestoreIdentity {
-    fn data_dir(&self) -> PathBuf {
+    /// Returns the path of the new data directory.
+    pub fn data_dir(&self) -> PathBuf {
         self.data_dir.clone().unwrap_or_else(|| Path::new(&format!("{}.etcd", self.name)).into())
     }
 
     /// Validates the identity flags and builds the restore plan. *Errors*: the messages are etcd's
     /// where etcd makes the same check.
-    fn plan(&self) -> Result<RestorePlan, ToolError> {
+    pub fn plan(&self) -> Result<RestorePlan, ToolError> {
         let initial_cluster = parse_initial_cluster(&self.initial_cluster)?;
         let own = parse_urls(&self.initial_advertise_peer_urls)?;
         let this = initial_cluster.iter().find(|member| member.name == self.name);
@@ -250,12 +268,13 @@ impl RestoreIdentity {
                 own.join(",")
             )));
         }
-        Ok(RestorePlan {
+        let plan = RestorePlan {
             name: self.name.clone(),
             cluster_token: self.initial_cluster_token.clone(),
             initial_cluster,
             seed: rand::random(),
-        })
+        };
+        build_state(&plan).map(|_| plan)
     }
 }
 

@@ -87,6 +87,8 @@ pub(crate) const HONOURED: &[Flag] = &[
         "runtime-config",
         "built-in APIs to disable, such as batch/v1=false; none can be added",
     ),
+    supported("history-url", "the store's backup archive, from which the cluster's past is served"),
+    supported("history-key-file", "the file with the private key of that archive"),
     supported("simulated-metrics", "whether metrics.k8s.io is served, for simulated nodes")
         .switch(),
     supported(

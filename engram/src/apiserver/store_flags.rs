@@ -8,9 +8,11 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, bail};
 use api_storage::encryption::{EncryptionConfiguration, StoreFolder};
 use api_storage::storage::{EtcdOptions, EtcdStorage, EtcdTls, Storage};
+use apiserver::past::PastSource;
 use apiserver::serve::{self, Options};
 use credentials::reload::PairFiles;
 
+use crate::backup::point::read_private_keys;
 use crate::component::flags::GivenFlags;
 
 const OVERRIDES: &str = "etcd-servers-overrides";
@@ -31,6 +33,7 @@ pub(crate) struct StoreSetup {
     encryption: Option<EncryptionConfiguration>,
     /// The path of the encryption configuration, if it is to be reloaded when it changes.
     reload_path: Option<PathBuf>,
+    past: Option<PastSource>,
 }
 
 impl StoreSetup {
@@ -49,6 +52,7 @@ impl StoreSetup {
         Ok(Self {
             endpoints,
             overrides,
+            past: read_past(given)?,
             options: read_options(given)?,
             encryption: path.map(EncryptionConfiguration::read).transpose()?,
             reload_path: path.filter(|_| reloads).map(Path::to_owned),
@@ -75,8 +79,14 @@ impl StoreSetup {
         for (endpoints, folders) in stores {
             options.other_stores.push((folders, open(OVERRIDES, &endpoints)?));
         }
+        options.past = self.past.or(options.past.take());
+        options.past.iter_mut().for_each(|past| past.set_storage(&self.options.prefix, None));
         let Some(configuration) = self.encryption else { return Ok(main) };
         let main = serve::encrypted(main, &self.options.prefix, configuration);
+        options
+            .past
+            .iter_mut()
+            .for_each(|it| it.set_storage(&self.options.prefix, Some(main.clone())));
         for (_, other) in &mut options.other_stores {
             *other = Arc::new(main.wrap_another(Arc::clone(other)));
         }
@@ -88,6 +98,12 @@ impl StoreSetup {
         }
         Ok(Arc::new(main))
     }
+}
+
+fn read_past(given: &GivenFlags) -> Result<Option<PastSource>> {
+    let Some(url) = given.non_empty("history-url") else { return Ok(None) };
+    let keys = read_private_keys(given.non_empty("history-key-file").map(Path::new))?;
+    Ok(Some(PastSource::new(url.parse().context("--history-url")?, keys, std::env::temp_dir())))
 }
 
 fn read_options(given: &GivenFlags) -> Result<EtcdOptions> {

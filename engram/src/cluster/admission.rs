@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 use server::version::ENGRAM_VERSION;
+use std::collections::BTreeMap;
 
 use super::context::{ServerContext, StartStage};
 use super::flags::parse_server_name;
@@ -45,6 +46,9 @@ pub(crate) struct JoinOffer {
     pub(crate) voters: Vec<ServerRecord>,
     /// The server that the join will remove.
     pub(crate) replaced: Option<ServerRecord>,
+    /// The settings that the new server takes unless it is given others.
+    #[serde(default)]
+    pub(crate) inherited: BTreeMap<String, Vec<String>>,
 }
 
 /// The identity of the learner that was added.
@@ -70,7 +74,15 @@ struct JoinPlan {
 pub(crate) async fn offer(context: &ServerContext, request: &JoinRequest) -> Result<JoinOffer> {
     let JoinPlan { running_voters: voters, replaced, .. } = check(context, request).await?;
     let keyring = Keyring::load(&context.local.folder.0)?;
-    Ok(JoinOffer { cluster: context.local.state.cluster.clone(), keyring, voters, replaced })
+    let mut inherited = context.local.state.given.merge().unwrap_or_default();
+    inherited.retain(|name, _| name.starts_with("backup-"));
+    Ok(JoinOffer {
+        cluster: context.local.state.cluster.clone(),
+        keyring,
+        voters,
+        replaced,
+        inherited,
+    })
 }
 
 /// Runs the checks again, and adds the server.

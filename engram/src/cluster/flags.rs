@@ -67,6 +67,13 @@ pub(crate) struct SettingFlags {
     #[arg(long, value_name = "DURATION")]
     #[arg(value_parser = |text: &str| parse_lifetime(text, CERTIFICATE_LIFETIME_MIN))]
     pub(crate) certificate_lifetime: Option<Duration>,
+    /// s3://BUCKET/PREFIX, or a folder that all servers share, for a continuous backup [default:
+    /// that of the cluster]
+    #[arg(long, value_name = "URL")]
+    pub(crate) backup_url: Option<String>,
+    /// The public key (age1...) that encrypts the backup, which then includes the cluster's keys
+    #[arg(long, value_name = "KEY")]
+    pub(crate) backup_public_key: Option<String>,
     /// A flag of `engram server`, as in --store-arg=--quota-backend-bytes=8589934592
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(crate) store_arg: Vec<String>,
@@ -137,6 +144,15 @@ impl SettingFlags {
         check_fixed("--client-port", &self.client_port, &server.client_port)?;
         check_fixed("--peer-port", &self.peer_port, &server.peer_port)?;
         ensure!(self.node || self.host == HostFlags::default(), "a node's flags need --node");
+        if let Some(url) = self.backup_url.as_deref().filter(|url| !["", "none"].contains(url)) {
+            url.parse::<archive::ArchiveUrl>().context("--backup-url")?;
+            ensure!(
+                url.starts_with('/') || url.contains(":/"),
+                "--backup-url needs an absolute path"
+            );
+        }
+        let key = self.backup_public_key.as_deref().unwrap_or_default();
+        key.parse::<archive::PublicKeys>().context("--backup-public-key")?;
         let ranges = [
             ("--pod-range", &self.ranges.pod_range, &cluster.pod_ranges),
             ("--service-range", &self.ranges.service_range, &cluster.service_ranges),

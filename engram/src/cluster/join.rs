@@ -19,7 +19,6 @@ use store::MemberId;
 
 use super::admission::{ADD_CALL, CHECK_CALL, JoinGrant, JoinOffer, JoinRequest};
 use super::config_file::GivenSettings;
-use super::confirm::ConfirmFlags;
 use super::flags::{SetupFlags, parse_server_name};
 use super::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
 use super::maintenance::replace::{self, Membership};
@@ -29,6 +28,7 @@ use super::probe::ServerPorts;
 use super::settings::ServerRecord;
 use super::setup::ServerLaunch;
 use super::token::ServerToken;
+use crate::confirm::ConfirmFlags;
 use crate::help;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -138,6 +138,7 @@ impl Joiner {
     ) -> Result<LocalServer> {
         let mut state =
             ServerState::new(ServerPhase::Joining, self.server.clone(), offer.cluster, given);
+        state.given.inherited.extend(offer.inherited);
         state.join_peer_urls = offer.voters.iter().map(ServerRecord::peer_url).collect();
         let local = launch.create(state, &offer.keyring)?;
         let grant: JoinGrant = self.call(ADD_CALL).await?;

@@ -10,7 +10,6 @@ mod admission;
 mod banner;
 mod campaign;
 mod config_file;
-mod confirm;
 mod context;
 mod control_plane;
 mod flags;
@@ -36,6 +35,7 @@ use anyhow::{Context as _, Result};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use self::folder::ServerFolder;
+pub(crate) use self::maintenance::find_encryption;
 use self::process::NeedsOperator;
 use self::setup::ServerLaunch;
 use crate::{component, help};

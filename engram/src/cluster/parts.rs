@@ -8,8 +8,10 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use apiserver::past::PastSource;
 use server::config::{self, Resolution};
 
+use super::flags::SettingFlags;
 use super::folder::{LocalServer, ServerPhase, ServerState};
 use super::keys::write_pki;
 use crate::apiserver::ApiServerSetup;
@@ -62,11 +64,18 @@ impl ServerParts {
         state.server.node = flags.node.then(|| node_name.unwrap_or(state.server.name.clone()));
         state.certificate_lifetime_s = flags.certificate_lifetime.map(|it| it.as_secs());
         write_pki(&local.folder.0, &local.names())?;
-        let store = read_store(local, &flags.store_arg).context("--store-arg")?;
+        let store = read_store(local, &flags).context("--store-arg")?;
         if local.state.cluster.store_only {
             return Ok(Self { store, kubernetes: None });
         }
-        let apiserver = read_apiserver(local, &flags.apiserver_arg).context("--apiserver-arg")?;
+        let mut apiserver =
+            read_apiserver(local, &flags.apiserver_arg).context("--apiserver-arg")?;
+        if let Some(archive) = store.config.backup.archives.iter().find(|archive| archive.is_local)
+        {
+            let source =
+                PastSource::new(archive.url.clone(), Default::default(), local.folder.0.clone());
+            apiserver.options.past.get_or_insert(source);
+        }
         let controllers =
             read_controllers(local, &flags.controllers_arg).context("--controllers-arg")?;
         let node = flags.node.then_some(flags.host);
@@ -80,7 +89,8 @@ impl ServerParts {
     }
 }
 
-fn read_store(local: &LocalServer, given: &[String]) -> Result<Resolution> {
+fn read_store(local: &LocalServer, flags: &SettingFlags) -> Result<Resolution> {
+    let given = &flags.store_arg;
     let ServerState { server, cluster, phase, join_peer_urls, .. } = &local.state;
     let (name, client, peer) = (&server.name, server.client_url(), server.peer_url());
     // A member that has not received the log yet asks these peers whether it was removed.
@@ -98,10 +108,13 @@ fn read_store(local: &LocalServer, given: &[String]) -> Result<Resolution> {
         format!("--initial-cluster={name}={peer}{others}"),
         format!("--initial-cluster-state={state}"),
         format!("--initial-cluster-token={}", server.id),
+        format!("--backup-url={}", flags.backup_url.as_deref().unwrap_or_default()),
+        format!("--backup-public-key={}", flags.backup_public_key.as_deref().unwrap_or_default()),
     ]);
+    let archive = format!("--local-backup-dir={}/archive", local.folder);
     // Concurrent and abandoned joins each have a learner.
     let mut defaults = vec!["--max-learners=64"];
-    defaults.extend(["--auto-repair=true", "--slow-disk-threshold=250ms"]);
+    defaults.extend(["--auto-repair=true", "--slow-disk-threshold=250ms", &archive]);
     let gives = |prefix: &str| given.iter().any(|flag| name_of(flag).starts_with(prefix));
     // With Kubernetes, the API servers compact the history.
     if cluster.store_only && !gives("auto-compaction-") {

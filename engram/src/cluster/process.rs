@@ -119,6 +119,7 @@ pub(crate) async fn run(
         connections_reserved: limit,
         accepts_restart: true,
         contacts_folder: Some(context.local.folder.0.clone()),
+        cluster_keys: Some(super::maintenance::follow_keys(context.local.clone())),
         repair_progress: context.repair.clone(),
         ..MemberProcess::default()
     };

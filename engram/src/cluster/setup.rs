@@ -11,7 +11,6 @@ use clap::{ArgMatches, Args};
 
 use super::banner::Banner;
 use super::config_file::GivenSettings;
-use super::confirm::ConfirmFlags;
 use super::flags::SetupFlags;
 use super::folder::{FolderLock, LocalServer, ServerFolder, ServerPhase, ServerState};
 use super::keys::Keyring;
@@ -19,6 +18,7 @@ use super::maintenance::{adopt, workspace};
 use super::parts::ServerParts;
 use super::probe::ServerPorts;
 use super::process;
+use crate::confirm::ConfirmFlags;
 use crate::help;
 use crate::system::service::Unit;
 

@@ -49,14 +49,16 @@ impl ApiServerConnection {
 
     /// Returns an authenticated and an anonymous client, and the expiries of their certificates.
     pub(super) async fn connect(&self) -> Result<(Client, AnonymousClient, ExpirySource)> {
-        let either_case = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase()));
-        let choose_proxy = |server: &Uri| {
-            let exemptions = either_case("NO_PROXY").unwrap_or_default();
-            either_case("HTTPS_PROXY").filter(|_| needs_proxy(server, &exemptions))?.parse().ok()
-        };
         let (path, master) = (self.path.as_deref(), self.master.as_deref());
         Ok(connect::connect_following(path, &self.kubeconfig, master, choose_proxy).await?)
     }
+}
+
+/// Returns the proxy that the environment names for an API server.
+pub(crate) fn choose_proxy(server: &Uri) -> Option<Uri> {
+    let either_case = |name: &str| variable(name).or_else(|| variable(&name.to_lowercase()));
+    let exemptions = either_case("NO_PROXY").unwrap_or_default();
+    either_case("HTTPS_PROXY").filter(|_| needs_proxy(server, &exemptions))?.parse().ok()
 }
 
 fn variable(name: &str) -> Option<String> {

@@ -4,7 +4,7 @@
 
 mod autoscaler_flags;
 mod cluster_flags;
-mod connection;
+pub(crate) mod connection;
 mod election_flags;
 pub(crate) mod health;
 mod ignored_flags;

@@ -83,7 +83,7 @@ impl Kubernetes {
         ReadyInfo {
             url: self.server.url(),
             kubeconfig: options.kubeconfig(),
-            sim_nodes: options.sim_nodes,
+            sim_nodes: options.fork.report.get().map_or(options.sim_nodes, |report| report.nodes),
             faults: self.server.faults(),
         }
     }
@@ -128,9 +128,10 @@ async fn start(
     crate::component::process::publish([].into());
     let health = controller_runtime::health::Health::default();
     let more_checks = Health::new(vec![Arc::new(ControllersCheck(health.clone()))]);
-    let apiserver = serve::Options { more_checks, ..apiserver };
+    let (mut apiserver, storage) = (serve::Options { more_checks, ..apiserver }, storage()?);
+    options.fork.start(&options.data_dir, &*storage, &mut apiserver).await?;
     let cert_dir = apiserver.cert_dir.clone();
-    let server = serve::serve(apiserver, storage()?).await?;
+    let server = serve::serve(apiserver, storage).await?;
     let kubeconfig = server.controllers().context("the controllers have no certificate")?.text();
     let client = connect::connect(&kubeconfig, None).await?;
     let mut controllers = controllers::Options {

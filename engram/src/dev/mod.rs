@@ -8,6 +8,7 @@
 mod children;
 mod containers;
 mod first_start;
+mod fork;
 mod kubernetes;
 mod options;
 mod ready_text;
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use api_storage::storage::{EtcdOptions, EtcdStorage, Storage};
 use apiserver::serve;
 use clap::Parser as _;
@@ -34,30 +35,33 @@ use kubernetes::Kubernetes;
 pub(crate) use options::Options;
 
 /// Runs `engram dev` until Ctrl-C.
-pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
+pub(crate) fn run(
+    args: impl Iterator<Item = OsString>,
+    find_encryption: fork::FindEncryption,
+) -> ExitCode {
     let name = OsString::from("engram dev");
     let mut options = match Options::try_parse_from(std::iter::once(name).chain(args)) {
         Ok(options) => options,
         Err(error) => error.exit(),
     };
-    match check_and_run(&mut options) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            help::print_error(&format!("{error:#}"));
-            ExitCode::FAILURE
-        }
-    }
+    help::finish(check_and_run(&mut options, find_encryption))
 }
 
-fn check_and_run(options: &mut Options) -> Result<()> {
+fn check_and_run(options: &mut Options, find_encryption: fork::FindEncryption) -> Result<()> {
     // Order: invalid flags are rejected before anything is written, or removed by `--ephemeral`.
     first_start::check(options)?;
+    options.fork.check(&options.data_dir)?;
+    if options.fork.is_fork() {
+        ensure!(!options.containers.containers, "a fork has only simulated nodes");
+        options.sim_nodes = 0;
+    }
     options.nodes()[0].config()?;
     if options.is_private() {
         OwnerFilter::new().check_folder(&options.data_dir)?;
     }
     options.containers.claim_host(&options.data_dir)?;
     let _lock = options.lock_data_dir()?;
+    options.fork.load(&options.data_dir, find_encryption)?;
     if options.is_private() {
         options.make_logs_private()?;
     }
@@ -70,6 +74,7 @@ fn check_and_run(options: &mut Options) -> Result<()> {
     if result.is_err() && had_data {
         return result;
     }
+    options.ephemeral |= options.fork.is_fork() && options.fork.report.get().is_none();
     result.and(options.remove_if_ephemeral())
 }
 
@@ -84,14 +89,18 @@ fn run_single_member(options: &Options) -> Result<()> {
 }
 
 /// With `--containers`, starts the node and waits until it is ready. A failure of Kubernetes is
-/// fatal in that case.
+/// fatal in that case, and in a fork.
 async fn start_node(
     options: &Options,
     kubernetes: Option<&mut Kubernetes>,
     state: &ready_text::Kubernetes,
 ) -> Result<()> {
     match (&options.containers.host, kubernetes, state) {
-        (Some(_), _, ready_text::Kubernetes::Failed(reason)) => bail!("{reason}"),
+        (host, _, ready_text::Kubernetes::Failed(reason))
+            if host.is_some() || options.fork.is_fork() =>
+        {
+            bail!("{reason}")
+        }
         (Some(host), Some(kubernetes), _) => {
             let pods = options.containers.ranges.iter().flat_map(|it| it.pods.0.clone()).collect();
             kubernetes.start_node(Arc::clone(host), options.kubeconfig(), pods).await

@@ -7,11 +7,14 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use apiserver::past::PastSource;
 use apiserver::serve::AuthorizationMode;
+use archive::ArchiveUrl;
 use clap::Parser;
 use server::config::{self, ServerConfig};
 
 use super::containers::ContainerFlags;
+use super::fork::{self, ForkFlags};
 
 /// Start a store and a Kubernetes API on this machine, ready in a second. Not for production: it
 /// listens on loopback only (except with --containers), and the store has no authentication.
@@ -37,6 +40,9 @@ pub(crate) struct Options {
     /// Run only the store, without the Kubernetes API
     #[arg(long)]
     pub(crate) no_kubernetes: bool,
+    /// Keep an archive of all changes, for `engram past`; it stays on for this --data-dir
+    #[arg(long)]
+    history: bool,
     /// Remove the data on exit
     #[arg(long)]
     pub(crate) ephemeral: bool,
@@ -48,7 +54,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "HOSTS")]
     host_whitelist: Option<String>,
     /// Local users who may connect to the store; owner admits root and the invoking user
-    /// [default: owner with --containers, otherwise everyone]
+    /// [default: owner with --containers or --from, otherwise everyone]
     #[arg(long, value_name = "WHO", value_parser = ["owner", "everyone"])]
     store_access: Option<String>,
     /// A port that serves only the first member's metrics and health, open to all local users and
@@ -57,6 +63,8 @@ pub(crate) struct Options {
     metrics_port: Option<u16>,
     #[command(flatten)]
     pub(super) containers: ContainerFlags,
+    #[command(flatten)]
+    pub(super) fork: ForkFlags,
 }
 
 fn parse_member_count(text: &str) -> Result<usize, String> {
@@ -121,6 +129,7 @@ impl Options {
     fn optional_flags(&self, index: usize) -> Vec<String> {
         let metrics_port = self.metrics_port.map(|port| port + PORT_STEP * index as u16);
         let pairs = [
+            ("local-backup-dir", self.archive().filter(|_| index == 0).map(|it| it.to_string())),
             ("cors", self.cors.clone()),
             ("host-whitelist", self.host_whitelist.clone()),
             ("store-access", self.is_private().then(|| "owner".to_owned())),
@@ -129,9 +138,17 @@ impl Options {
         pairs.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
     }
 
+    /// Returns the first member's archive, if it keeps one.
+    fn archive(&self) -> Option<ArchiveUrl> {
+        let folder = std::path::absolute(self.data_dir.join("n1/archive")).ok()?;
+        (self.history || folder.exists()).then_some(ArchiveUrl::Folder(folder))
+    }
+
     /// Returns whether the store is closed to other local users.
     pub(super) fn is_private(&self) -> bool {
-        self.store_access.as_ref().map_or(self.containers.containers, |who| who == "owner")
+        self.store_access
+            .as_ref()
+            .map_or(self.containers.containers || self.fork.is_fork(), |who| who == "owner")
     }
 
     /// Makes the log files readable only by their owner, in case other users can enter the data
@@ -152,6 +169,9 @@ impl Options {
         let folder = self.data_dir.join("kubernetes");
         let mut options = apiserver::serve::Options::new(address, folder);
         options.kubeconfig = Some(self.kubeconfig());
+        options.past = self
+            .archive()
+            .map(|url| PastSource::new(url, Default::default(), self.data_dir.clone()));
         options.simulated_metrics = true;
         options.front_proxy.generates = true;
         // The generated users have all permissions. Other users are limited by RBAC, as in any
@@ -204,7 +224,7 @@ impl Options {
             remove(&node.data_dir)?;
             remove(&node.log)?;
         }
-        for path in ["kubernetes", "kubeconfig", "kubernetes.log"] {
+        for path in ["kubernetes", "kubeconfig", "kubernetes.log", fork::MARKER_FILE] {
             remove(&self.data_dir.join(path))?;
         }
         // It is not an error if unrelated files remain in the directory.

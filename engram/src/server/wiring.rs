@@ -65,6 +65,8 @@ pub(crate) struct MemberProcess {
     pub(crate) accepts_restart: bool,
     /// A folder for the repair contacts that outlasts the data directory, if there is one.
     pub(crate) contacts_folder: Option<PathBuf>,
+    /// The keys that the backup archives include.
+    pub(crate) cluster_keys: Option<server::ReadClusterKeys>,
     pub(crate) repair_progress: tokio::sync::watch::Sender<server::RepairProgress>,
 }
 
@@ -127,6 +129,7 @@ impl MemberProcess {
             .await?;
         let Some(()) = settled else { return Ok(()) };
         let budget = MemoryBudget::detect(self.sidecar.is_some());
+        let keys = self.cluster_keys.take();
         let folder = self.contacts_folder.as_ref().unwrap_or(&config.data_dir);
         let Some(repair) = repair::prepare(
             &config,
@@ -134,13 +137,13 @@ impl MemberProcess {
             transport(&config, &ports.tls),
             self.repair_progress.clone(),
         ) else {
-            let member = start(&config, &data_dir, &ports.tls, budget).await?;
+            let member = start(&config, &data_dir, &ports.tls, budget, keys).await?;
             return self.run_member(&member, ports, None, &mut signals, began).await.map(drop);
         };
         if self.wait_for_repair(&mut signals, repair.before_start()).await?.is_none() {
             return Ok(());
         }
-        let (is_granted, result) = match start(&config, &data_dir, &ports.tls, budget).await {
+        let (is_granted, result) = match start(&config, &data_dir, &ports.tls, budget, keys).await {
             Ok(member) => {
                 let ended =
                     self.run_member(&member, ports, Some(&repair), &mut signals, began).await;
@@ -314,15 +317,17 @@ async fn start(
     data_dir: &DataDir,
     tls: &Tls,
     budget: MemoryBudget,
+    cluster_keys: Option<server::ReadClusterKeys>,
 ) -> Result<Arc<Member>> {
     let audit_log =
         config.audit_log_path.as_deref().map(crate::logging::open_audit_log).transpose()?;
     let options = budget.rocks_options();
     let log_dir = config.wal_dir.clone().unwrap_or_else(|| data_dir.log());
+    let scratch = data_dir.reset_snapshots_dir()?;
     let parts = MemberParts {
         engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
         log_files: log_files(log_dir)?,
-        snapshot_dir: data_dir.reset_snapshots_dir()?,
+        snapshot_dir: scratch.clone(),
         transport: transport(config, tls),
         runtime: raft::RuntimeChoice::Dedicated,
         clock: SystemClock::shared(),
@@ -335,6 +340,7 @@ async fn start(
     if let Some(file) = audit_log {
         member.start_audit_log(file);
     }
+    member.start_backups(server::BackupHooks { scratch, hash_restored, cluster_keys })?;
     member.monitor_certificates(tls.clone());
     for (name, path) in [("data", Some(data_dir.state())), ("wal", config.wal_dir.clone())] {
         if let Some(path) = path {
@@ -342,6 +348,13 @@ async fn start(
         }
     }
     Ok(member)
+}
+
+fn hash_restored(state: &archive::PastState, scratch: &Path) -> archive::Result<u32> {
+    archive::check_free_space(scratch, state.bytes)?;
+    let hashed =
+        cluster_tools::util::PastRestore { state, revision: None }.hash(STATE_OPENERS, scratch);
+    hashed.map_err(|error| archive::ArchiveError::Invalid(error.to_string()))
 }
 
 fn transport(config: &ServerConfig, tls: &Tls) -> Arc<dyn raft::Transport> {

@@ -4,6 +4,7 @@ mod access;
 mod account_tokens;
 mod admission;
 mod audit_log;
+mod backup;
 mod certificates;
 mod claims_and_budgets;
 mod cluster;

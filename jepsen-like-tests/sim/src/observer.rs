@@ -258,7 +258,12 @@ impl Publisher for ObservingPublisher {
         let ObservingPublisher { observer, inner } = self;
         if observer.is_dead() {
             // No event leaves a dead process, but its tasks still assert "publish before reply".
-            let empty = AppliedBatch { outcomes: Vec::new(), events: Vec::new(), ..*batch };
+            let empty = AppliedBatch {
+                outcomes: Vec::new(),
+                events: Vec::new(),
+                other_effects: Vec::new(),
+                ..*batch
+            };
             return inner.publish(&empty);
         }
         if observer.is_disregarded() {

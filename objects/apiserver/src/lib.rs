@@ -16,6 +16,7 @@ mod configuration;
 mod controllers;
 mod expression;
 mod fairness;
+pub mod past;
 mod resource_metrics;
 pub mod rest;
 pub mod serve;

@@ -125,6 +125,9 @@ impl Registry {
         let User { name, uid, groups, extra } = &*context.user;
         (resource.hooks.record_requester)(new, &Requester { name, uid, groups, extra });
         fill_system_metadata(self.seams(), new);
+        let undeleted = context.undeleted.as_deref().filter(|old| old["kind"] == resource.kind());
+        // Order: the hooks derive fields from the UID, such as the selector of a Job.
+        undeleted.inspect(|old| object::keep(new, old, "uid"));
         context.warnings.add(&(resource.hooks.early_warnings)(new));
         if resource.rule.named_by_uid && object::text(new, "name").is_empty() {
             object::set(new, "name", Value::from(self.seams().uid()));
@@ -137,6 +140,14 @@ impl Registry {
         }
         (resource.hooks.drop_disabled_fields)(new, &Value::Null);
         (resource.hooks.prepare_create)(new);
+        if let Some(old) = undeleted {
+            for field in ["creationTimestamp", "generation", "managedFields"] {
+                object::keep(new, old, field);
+            }
+            if old.get("status").is_some() {
+                object::keep_top(new, old, "status");
+            }
+        }
         self.normalize_stored(resource, new)
     }
 

@@ -43,6 +43,9 @@ pub struct RequestContext {
     /// Whether the request is an update without a `resourceVersion`. Compat: mutating admission
     /// then sees none either.
     pub omits_version: bool,
+    /// The deleted object that the request creates again. The new object gets its UID, its creation
+    /// time, its generation, its field owners and, if it has one, its status.
+    pub undeleted: Option<Arc<Value>>,
 }
 
 /// The messages for `Warning` headers that were collected while handling a request. Clones share

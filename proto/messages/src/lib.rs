@@ -5,7 +5,7 @@
 //!   [`v3electionpb`], [`membershippb`]), generated from Engram's own `.proto` files;
 //! - [`spliced`]: wire-identical forms of frequent responses, with pre-encoded key-values;
 //! - [`log`] and [`peer`]: the entries of the Raft log, and the messages between members;
-//! - [`admin`]: load, limits and repairs;
+//! - [`admin`]: load, limits and repairs; [`archive`]: the records of backups;
 //! - [`status`]: etcd's error table; [`metadata`]: the names of gRPC metadata.
 //!
 //! Invariants: field numbers and error messages are etcd's and never change; the log's messages are
@@ -97,4 +97,10 @@ pub mod peer {
 #[allow(missing_docs, clippy::all)]
 pub mod admin {
     include!(concat!(env!("OUT_DIR"), "/engram.admin.rs"));
+}
+
+/// The records of a backup archive.
+#[allow(missing_docs, clippy::all)]
+pub mod archive {
+    include!(concat!(env!("OUT_DIR"), "/engram.archive.rs"));
 }

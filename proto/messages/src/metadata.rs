@@ -15,3 +15,7 @@ pub const CLIENT_API_VERSION: &str = "client-api-version";
 pub const TOKEN: &str = "token";
 /// The authentication token, as HTTP gateways and some clients send it, with or without `Bearer `.
 pub const AUTHORIZATION: &str = "authorization";
+/// The user on whose behalf a client sends a transaction, for the archive. Only Engram reads it.
+pub const AUTHOR: &str = "engram-author-bin";
+/// The length at which an [`AUTHOR`] is cut.
+pub const AUTHOR_BYTES_MAX: usize = 512;

@@ -49,7 +49,13 @@ fn a_batch_holds_its_version_and_its_commands_in_order() {
 
 #[test]
 fn a_command_header_holds_id_user_auth_revision_and_fence() {
-    let header = CommandHeader { id: 1, username: "u".into(), auth_revision: 2, fence_term: 128 };
+    let header = CommandHeader {
+        id: 1,
+        username: "u".into(),
+        auth_revision: 2,
+        fence_term: 128,
+        ..Default::default()
+    };
     let command = Command { header: Some(header), request: None };
     assert_bytes(&command, &[0x0a, 10, 0x08, 1, 0x12, 1, b'u', 0x18, 2, 0x20, 0x80, 0x01]);
 }

@@ -19,6 +19,7 @@ const FILES: &[&str] = &[
     "etcd/maintenance.proto",
     "etcd/watch.proto",
     "engram/admin.proto",
+    "engram/archive.proto",
     "engram/log.proto",
     "engram/peer.proto",
 ];

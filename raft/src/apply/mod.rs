@@ -22,7 +22,7 @@ use store::{AppliedState, CompactProgress, LogId, MemberId, ResponseMode, Storag
 use tokio::sync::watch;
 
 use crate::limits;
-use crate::parts::Publisher;
+use crate::parts::{Publisher, StateStep};
 use crate::types::membership::{decode_membership, encode_membership};
 use crate::types::{Entry, Membership, Payload, TypeConfig, to_store};
 use compaction_line::CompactionLine;
@@ -81,6 +81,7 @@ impl Applier {
         if let Some(log_id) = state.log_id {
             digests.applied(log_id, state.digest);
         }
+        publisher.advanced(store.position(), StateStep::Replaced);
         let (applied, _) = watch::channel(state.log_id);
         let compaction_line = CompactionLine::default();
         let compacting = true;
@@ -145,14 +146,14 @@ impl Applier {
         match &entry.payload {
             Payload::Blank => {
                 self.store.apply_blank(log_id)?;
-                self.advance_applied(log_id);
+                self.advance_applied(log_id, StateStep::Empty);
             }
             Payload::Membership(membership) => {
                 let members: Vec<_> = membership.nodes().map(|(id, _)| MemberId(*id)).collect();
                 let removed = self.removed_members(membership);
                 let bytes = encode_membership(membership);
                 self.store.apply_membership(log_id, bytes, &members, &removed)?;
-                self.advance_applied(log_id);
+                self.advance_applied(log_id, StateStep::Empty);
             }
             Payload::Normal(encoded) => {
                 let batch = encoded.take().map_err(|error| {
@@ -187,7 +188,7 @@ impl Applier {
         assert_eq!(applied.outcomes.len(), batch.commands.len(), "outcomes of entry {log_id}");
         // Order: store the batch, then publish it to watchers, then reply to its proposers.
         self.publisher.publish(&applied);
-        self.advance_applied(log_id);
+        self.advance_applied(log_id, StateStep::Batch(batch, &applied));
         self.counters.commands.fetch_add(batch.commands.len() as u64, Ordering::Relaxed);
         for compaction in batch.commands.iter().filter_map(as_compaction) {
             self.is_compaction_urgent = self.compacting || compaction.physical;
@@ -209,6 +210,7 @@ impl Applier {
             self.waiters.on_snapshot_installed(log_id.term);
         }
         self.publisher.installed(self.store.reader().revision());
+        self.publisher.advanced(self.store.position(), StateStep::Replaced);
         self.applied.send_replace(state.log_id);
         self.compacting = true;
         Ok(state)
@@ -245,7 +247,8 @@ impl Applier {
         Ok(self.compacting)
     }
 
-    fn advance_applied(&mut self, log_id: LogId) {
+    fn advance_applied(&mut self, log_id: LogId, step: StateStep<'_>) {
+        self.publisher.advanced(self.store.position(), step);
         let state = self.store.applied();
         assert_eq!(state.log_id, Some(log_id), "the store is not at the entry just applied");
         self.digests.applied(log_id, state.digest);

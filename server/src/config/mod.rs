@@ -8,6 +8,7 @@
 mod access;
 mod auth;
 mod auth_token;
+mod backup;
 mod characters;
 mod cluster;
 mod compaction;
@@ -32,6 +33,7 @@ mod values;
 
 pub(crate) use auth_token::JwtOptions;
 pub use auth_token::{AuthTokenError, AuthTokenOptions};
+pub use backup::BackupSettings;
 pub use cluster::{ClusterMember, ClusterState, InitialCluster};
 pub use compaction::AutoCompaction;
 pub use console::ConsoleReach;

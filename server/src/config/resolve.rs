@@ -40,8 +40,7 @@ pub struct Resolution {
 pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolution, ConfigError> {
     let (mut warnings, values) = (std::mem::take(&mut given.warnings), Values(&given));
     let rejection = check_flags(&given, &mut warnings);
-    let timing = Timing::read(&values)?;
-    let tls = TlsSettings::read(&values, &mut warnings)?;
+    let (timing, tls) = (Timing::read(&values)?, TlsSettings::read(&values, &mut warnings)?);
     let urls = Urls::read(&values, machine, &tls, &mut warnings)?;
     let gates = gates::resolve(values.text("feature-gates"), &mut warnings)?;
     check_unused_flags(&values, &mut warnings)?;
@@ -50,6 +49,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     let config = ServerConfig {
         data_dir: data_dir(&values, values.text("name")),
         import_etcd_data: values.switch("import-etcd-data"),
+        backup: super::BackupSettings::read(&values)?,
         upkeep: super::UpkeepSettings::read(&values),
         audit_log_path: values.path("audit-log-path"),
         wal_dir: values.path("wal-dir"),

@@ -23,6 +23,8 @@ pub struct ServerConfig {
     pub import_etcd_data: bool,
     /// The settings for checks, repairs and the placement of the leader.
     pub upkeep: super::UpkeepSettings,
+    /// The backup archives.
+    pub backup: super::BackupSettings,
     /// The file of the audit log, if there is one.
     pub audit_log_path: Option<PathBuf>,
     /// Directory of the Raft log, when it is not inside the data directory.

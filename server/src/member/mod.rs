@@ -6,6 +6,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod auth;
+pub(crate) mod backup;
 mod certificates;
 pub(crate) mod disk_space;
 pub(crate) mod error;
@@ -21,6 +22,7 @@ mod publish;
 mod quota;
 mod read;
 pub(crate) mod reports;
+pub(crate) mod snapshot;
 mod start;
 mod tasks;
 mod traffic;
@@ -85,6 +87,7 @@ pub struct Member {
     pub(crate) audit: audit::AuditLog,
     pub(crate) history: history::CounterHistory,
     pub(crate) reporting: reports::Reporting,
+    archivers: OnceLock<Vec<archive::Archiver>>,
     /// The certificates whose expiry is reported.
     pub(crate) tls: OnceLock<Tls>,
     /// Whether everything runs on one thread, as in a simulation.
@@ -115,6 +118,7 @@ impl Member {
         // Order: drain before stopping consensus, because the calls in flight need it.
         self.traffic.drained().await;
         self.consensus.shutdown().await;
+        self.stop_backups().await;
         self.audit.flush().await;
         if let Some(spans) = &self.spans {
             spans.close().await;

@@ -68,7 +68,7 @@ impl Member {
             result => result?,
         };
         self.check_space(cost_bytes(&request)).await?;
-        self.propose_as(&identity, request, 0).await
+        self.propose_as(&identity, caller.author(), request, 0).await
     }
 
     /// Rejects a write that would exceed the quota or fill the disk, and raises the NOSPACE alarm.
@@ -116,7 +116,7 @@ impl Member {
         request: command::Request,
         fence_term: u64,
     ) -> Result<CommandReply, ServeError> {
-        self.propose_as(&CallerIdentity::default(), request, fence_term).await
+        self.propose_as(&CallerIdentity::default(), "", request, fence_term).await
     }
 
     /// Proposes a command on behalf of `identity`. This is the only place that sets a command's
@@ -124,6 +124,7 @@ impl Member {
     pub(crate) async fn propose_as(
         &self,
         identity: &CallerIdentity,
+        author: &str,
         request: command::Request,
         fence_term: u64,
     ) -> Result<CommandReply, ServeError> {
@@ -138,6 +139,8 @@ impl Member {
             username: identity.username.as_ref().to_owned(),
             auth_revision: identity.auth_revision,
             fence_term,
+            time_ms: if self.config.backup.archives.is_empty() { 0 } else { archive::now_ms() },
+            author: author.to_owned(),
         });
         let outcome = self.consensus.propose(command).await.inspect_err(|_| {
             self.metrics.proposals_failed.fetch_add(1, Ordering::Relaxed);

@@ -6,7 +6,6 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use store::{AppliedBatch, Reader, Response, Revision, StorageError};
@@ -15,9 +14,11 @@ use watch::Hub;
 
 use super::Member;
 use super::auth::SimpleTokens;
+use super::backup::recorder::ChangeRecorder;
 use super::lease::LeaseExpiry;
 use super::tuning::Tuning;
 use crate::clock::Clock;
+use crate::config::ServerConfig;
 use crate::metrics::counts::AppliedCounts;
 
 /// Receives batches from the apply task.
@@ -30,20 +31,22 @@ pub(crate) struct MemberPublisher {
     leases: LeaseExpiry,
     counts: AppliedCounts,
     tokens: SimpleTokens,
+    pub(super) recorder: ChangeRecorder,
     /// Counts events that may have changed permissions.
     auth_changes: channel::Sender<u64>,
 }
 
 impl MemberPublisher {
     /// Creates a publisher whose hub is not open yet.
-    pub(crate) fn new(clock: Arc<dyn Clock>, token_ttl: Duration, tuning: &Tuning) -> Self {
+    pub(crate) fn new(clock: Arc<dyn Clock>, config: &ServerConfig, tuning: &Tuning) -> Self {
         MemberPublisher {
             hub: OnceLock::new(),
             opening: Mutex::new(()),
             published: AtomicI64::new(0),
-            tokens: SimpleTokens::new(token_ttl, Arc::clone(&clock)),
+            tokens: SimpleTokens::new(config.auth_token_ttl, Arc::clone(&clock)),
             leases: LeaseExpiry::new(clock, tuning.lease_checkpoint_interval),
             counts: AppliedCounts::new(),
+            recorder: ChangeRecorder::new(&config.backup),
             auth_changes: channel::Sender::new(0),
         }
     }
@@ -117,6 +120,10 @@ impl raft::Publisher for MemberPublisher {
         }
         self.with_hub(|hub| hub.publish(&batch.events));
         self.published.fetch_max(batch.revision.0, Ordering::Release);
+    }
+
+    fn advanced(&self, position: proto::archive::Position, step: raft::StateStep<'_>) {
+        self.recorder.record(position, step);
     }
 
     fn installed(&self, revision: Revision) {

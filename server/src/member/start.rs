@@ -67,7 +67,7 @@ impl Member {
         let auth =
             Auth::open(&config).map_err(|error| raft::StartError::Config(error.to_string()))?;
         let (clock, tuning) = (Arc::clone(&parts.clock), &parts.tuning);
-        let publishing = Arc::new(MemberPublisher::new(clock, config.auth_token_ttl, tuning));
+        let publishing = Arc::new(MemberPublisher::new(clock, &config, tuning));
         let publisher = Arc::clone(&publishing) as Arc<dyn raft::Publisher>;
         let spans = config.spans.as_ref().map(Spans::open).transpose();
         let spans = spans.map_err(|error| raft::StartError::Config(error.to_string()))?;
@@ -104,6 +104,7 @@ impl Member {
             audit: Default::default(),
             history: Default::default(),
             reporting: Default::default(),
+            archivers: OnceLock::new(),
             tls: OnceLock::new(),
             single_threaded,
             auth,

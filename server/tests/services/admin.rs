@@ -131,6 +131,7 @@ async fn every_call_of_the_admin_service_needs_the_root_role() {
         client.overview(admin::OverviewRequest {}).await.err(),
         client.history(admin::HistoryRequest {}).await.err(),
         client.load(admin::LoadRequest {}).await.err(),
+        client.versions(admin::VersionsRequest::default()).await.err(),
         client.sizes(admin::SizesRequest::default()).await.err(),
         client.limit_list(admin::LimitListRequest {}).await.err(),
         client.repair_reset(admin::RepairResetRequest {}).await.err(),

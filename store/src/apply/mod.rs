@@ -9,6 +9,7 @@
 mod auth;
 mod controls;
 mod delete;
+mod effects;
 mod lease;
 mod maintenance;
 mod put;
@@ -29,7 +30,7 @@ use crate::format::records::{MEMBERSHIP_NAME, MembershipRecord, STATE_NAME};
 use crate::format::summary::{RowSummary, summary_name};
 use crate::index::KeyState;
 use crate::limits::STATE_MACHINE_VERSION;
-use crate::outcome::{ApplyError, Outcome, Response, ResponseMode};
+use crate::outcome::{ApplyError, OtherEffect, Outcome, Response, ResponseMode};
 use crate::root::{Root, StoredMembership};
 use crate::sizes::row_bytes;
 use crate::types::{LeaseId, LogId, MemberId, Revision, RowRevision};
@@ -108,9 +109,18 @@ impl EntryApplier {
     }
 
     /// Applies every command of a batch.
-    pub(crate) fn apply_batch(&mut self, batch: &Batch) -> Result<Vec<Outcome>, StorageError> {
+    pub(crate) fn apply_batch(
+        &mut self,
+        batch: &Batch,
+    ) -> Result<(Vec<Outcome>, Vec<OtherEffect>), StorageError> {
         check_version(batch.state_machine_version)?;
-        batch.commands.iter().map(|command| self.apply_command(command)).collect()
+        let (mut outcomes, mut effects) = (Vec::with_capacity(batch.commands.len()), Vec::new());
+        for (at, command) in batch.commands.iter().enumerate() {
+            let start = self.mark_start();
+            outcomes.push(self.apply_command(command)?);
+            effects.extend(self.effects_since(&start).map(|effect| (at, effect)));
+        }
+        Ok((outcomes, effects))
     }
 
     /// Stores a membership, drops the attributes of non-members, and records the removed members.

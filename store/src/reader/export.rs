@@ -7,6 +7,7 @@
 use std::ops::ControlFlow;
 
 use arc_swap::ArcSwap;
+use proto::archive::Position;
 use proto::etcdserverpb::AlarmMember;
 use proto::log::MemberAttributes;
 
@@ -54,6 +55,11 @@ pub struct Export<'a> {
 }
 
 impl Export<'_> {
+    /// Returns the position of the state in a backup archive, without a time.
+    pub fn position(&self) -> Position {
+        self.root.position()
+    }
+
     /// Visits every retained change in order, then returns the rest of the state.
     ///
     /// *Errors*: the visitor's errors, and storage errors.

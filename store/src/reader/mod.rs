@@ -17,6 +17,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use proto::admin::{ClientLimit, PrefixQuota, Repair};
+use proto::archive::Position;
 use proto::etcdserverpb::{AlarmMember, RangeRequest, TxnRequest};
 use proto::log::{MemberAttributes, command};
 use proto::spliced;
@@ -240,6 +241,15 @@ impl Reader {
         self.read_consistently(|view| {
             view.record_oldest_revision(view.root.compacted);
             Ok(hash::hash_state(view.root)?)
+        })
+    }
+
+    /// Returns the current position, and a checksum like [`Reader::hash`] of the state that a
+    /// backup preserves.
+    pub fn hash_restorable(&self) -> Result<(Position, u32), ReadError> {
+        self.read_consistently(|view| {
+            view.record_oldest_revision(view.root.compacted);
+            Ok((view.root.position(), hash::hash_restorable(view.root)?))
         })
     }
 

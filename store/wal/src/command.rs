@@ -32,10 +32,9 @@ pub fn command(entry: &WalEntry) -> Result<Option<Command>, WalError> {
         .map_err(|error| invalid_entry(entry, &format!("holds no request: {error}")))?;
     let header = request.header.clone().unwrap_or_default();
     let header = CommandHeader {
-        id: 0,
         username: header.username,
         auth_revision: header.auth_revision,
-        fence_term: 0,
+        ..CommandHeader::default()
     };
     if let Some(request) = state_change(&request) {
         return Ok(Some(Command { header: Some(header), request: Some(request) }));

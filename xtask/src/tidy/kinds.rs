@@ -23,6 +23,7 @@ const MAY_NAME: &[&str] = &[
     "authenticators/",
     "authorizers/",
     "controllers/",
+    "past/",
     "resource_metrics/",
     // These files handle resources that are evaluated immediately and never stored.
     "rest/component_statuses.rs",
@@ -42,6 +43,8 @@ const MAY_USE: &[&str] = &[
     "controllers/",
     // Requests that match no flow schema get one of the default schemas.
     "fairness/mod.rs",
+    // A fork reads the objects of its source before the server starts.
+    "past/fork.rs",
     "resource_metrics/",
     // These handlers connect to Services, pods and nodes.
     "rest/proxy.rs",

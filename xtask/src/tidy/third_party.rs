@@ -54,6 +54,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "jiff",
         Only(&[
+            "archive",
             "values",
             "cel_rules",
             "credentials",
@@ -181,6 +182,9 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ("httpdate", Only(&["server"])),
     ("axum", Only(&["server"])),
     ("tonic-health", Only(&["server", "harness"])),
+    ("object_store", Only(&["archive"])),
+    ("age", Only(&["archive"])),
+    ("zstd", Only(&["archive"])),
     ("indicatif", Only(&["cluster_tools"])),
     ("ratatui", Only(&["cluster_tools"])),
     ("clap_complete", Only(&["cluster_tools"])),
@@ -267,7 +271,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ("ipnet", Only(&["cel_rules", "api_base", "registry", "controllers", "server"])),
     ("prometheus", Only(&["instrumentation"])),
     ("uuid", Only(&["api_storage", "registry", "apiserver", "scheduler"])),
-    ("url", Only(&["server", "api_base", "apiserver"])),
+    ("url", Only(&["archive", "engram", "server", "api_base", "apiserver"])),
     (
         "tokio-stream",
         Only(&[
@@ -313,6 +317,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "sha2",
         Only(&[
+            "archive",
             "engram",
             "controllers",
             "raft",
@@ -329,6 +334,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "rand",
         Only(&[
+            "archive",
             "raft",
             "server",
             "engram",
@@ -350,7 +356,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     ("hdrhistogram", Only(&["cluster_tools", "harness"])),
     // System calls that the standard library lacks: signalling other processes and setting a
     // thread's priority.
-    ("rustix", Only(&["engram", "server", "programs", "harness"])),
+    ("rustix", Only(&["archive", "engram", "server", "programs", "harness"])),
     // Development tools.
     ("syn", Only(&["xtask"])),
     ("proc-macro2", Only(&["xtask"])),

@@ -6,6 +6,7 @@
 //!
 //! Must not know: how to repair anything.
 
+mod backup;
 mod certificates;
 mod examination;
 mod finding;
@@ -86,7 +87,7 @@ fn summary(findings: &[Finding], worst: DoctorVerdict) -> String {
 
 /// Runs all checks and returns their findings, in the order in which an operator would investigate.
 fn run_checks(examination: &Examination, now_s: i64, certificate_days: u32) -> Vec<Finding> {
-    vec![
+    let always = [
         membership::check_members(examination),
         membership::check_quorum(examination, now_s),
         membership::check_leader(examination),
@@ -104,7 +105,8 @@ fn run_checks(examination: &Examination, now_s: i64, certificate_days: u32) -> V
         storage::check_alarms(examination),
         storage::check_hashes(examination),
         certificates::check(examination, now_s, certificate_days),
-    ]
+    ];
+    always.into_iter().chain(backup::check(examination)).collect()
 }
 
 impl Finding {

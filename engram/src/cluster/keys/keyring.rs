@@ -162,6 +162,12 @@ impl Keyring {
         self.encryption_keys().any(|key| other.encryption_keys().any(|it| it == key))
     }
 
+    /// Returns a public name that no rotation changes: that of the first encryption key.
+    pub(crate) fn origin(&self) -> &str {
+        let KeyVersions { current, previous, .. } = &self.encryption;
+        &self.retired_encryption.first().or(previous.as_ref()).unwrap_or(current).name
+    }
+
     /// Returns the digests by which server tokens pin the peer CAs. The CA that signs comes first.
     pub(crate) fn peer_ca_digests(&self) -> Result<Vec<String>> {
         let cas = pem::certificates(self.ca_bundle(CaName::Peer).as_bytes())?;

@@ -18,12 +18,12 @@ use super::keyring::Keyring;
 use super::stages::{RotationStage, RotationTarget};
 use super::store_clients::{self, IssuedCertificate};
 use super::{kubeconfig, nodes, now_s, secrets};
-use crate::cluster::confirm::ConfirmFlags;
 use crate::cluster::flags::parse_lifetime;
 use crate::cluster::folder::LocalServer;
 use crate::cluster::maintenance::list_left_behind;
 use crate::cluster::management::CallError;
 use crate::cluster::token;
+use crate::confirm::ConfirmFlags;
 use crate::help;
 
 /// The time in which the parts of a server reload their files.

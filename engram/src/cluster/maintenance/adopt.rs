@@ -11,10 +11,10 @@ use super::packaged::PackagedControlPlane;
 use super::refound::{NewStore, start_server};
 use super::workspace::{Workspace, is_locked};
 use crate::cluster::config_file::GivenSettings;
-use crate::cluster::confirm::ConfirmFlags;
 use crate::cluster::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
 use crate::cluster::keys::Keyring;
 use crate::cluster::probe::ServerPorts;
+use crate::confirm::ConfirmFlags;
 use crate::system::service::{has_systemd, systemctl};
 
 const TARGET: &str = "engram-control-plane.target";

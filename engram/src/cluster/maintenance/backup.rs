@@ -98,6 +98,16 @@ impl BackupCommand {
 }
 
 impl Manifest {
+    /// Describes a server's cluster as it is now, without a time and a revision.
+    pub(super) fn new(local: &LocalServer, servers: Vec<ServerRecord>) -> Result<Self> {
+        let (given, cluster) = (&local.state.given, local.state.cluster.clone());
+        let without_file =
+            |_| given.inherited.clone().into_iter().chain(given.flags.clone()).collect();
+        let (flags, keyring) =
+            (given.merge().unwrap_or_else(without_file), Keyring::load(&local.folder.0)?);
+        Ok(Self { version: VERSION, created_s: 0, revision: 0, cluster, servers, flags, keyring })
+    }
+
     /// Checks a whole backup, and returns its manifest.
     pub(super) fn read(path: &Path) -> Result<Self> {
         let file = File::open(path)?;
@@ -113,7 +123,11 @@ impl Manifest {
         };
         let mut bytes = vec![0; usize::try_from(length)?];
         file.read_exact_at(&mut bytes, offset)?;
-        let value: Value = serde_json::from_slice(&bytes).context("its manifest is damaged")?;
+        Self::parse(&bytes)
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
+        let value: Value = serde_json::from_slice(bytes).context("its manifest is damaged")?;
         let version = value.get("version").and_then(Value::as_u64);
         ensure!(version <= Some(VERSION), "a newer release of Engram wrote it");
         // The parser's own message may quote a key.
@@ -150,22 +164,13 @@ async fn write(local: &LocalServer, store: &StoreClient, file: &mut File) -> Res
     bbolt::check_trailer(&*file).context("the store sent a damaged snapshot")?;
     let report =
         Contact::make(local, local.state.server.clone()).await.reply.map_err(anyhow::Error::msg)?;
-    let given = &local.state.given;
-    let flags = given.merge().unwrap_or_else(|error| {
+    if let Err(error) = local.state.given.merge() {
         help::print_error(&format!("the backup lacks the configuration file: {error:#}"));
-        given.inherited.clone().into_iter().chain(given.flags.clone()).collect()
-    });
-    let manifest = Manifest {
-        version: VERSION,
-        created_s,
-        revision: report.revision,
-        cluster: local.state.cluster.clone(),
-        servers: report.roster.with_former(),
-        flags,
-        // Order: the keys are read after the data. A rotation gives a key to all servers before any
-        // of them encrypts with it, and never deletes one, so these keys decrypt all of the data.
-        keyring: Keyring::load(&local.folder.0)?,
-    };
+    }
+    // Order: the keys are read after the data. A rotation gives a key to all servers before any of
+    // them encrypts with it, and never deletes one, so these keys decrypt all of the data.
+    let manifest = Manifest::new(local, report.roster.with_former())?;
+    let manifest = Manifest { created_s, revision: report.revision, ..manifest };
     let mut tail = serde_json::to_vec(&manifest)?;
     tail.resize((tail.len() + FOOTER_BYTES).next_multiple_of(BLOCK_BYTES) - FOOTER_BYTES, b' ');
     tail.extend([(tail.len() as u64).to_be_bytes(), *MAGIC].concat());

@@ -9,6 +9,7 @@
 
 pub(crate) mod adopt;
 mod advice;
+mod archived;
 mod backup;
 pub(crate) mod monitor;
 mod packaged;
@@ -25,6 +26,7 @@ pub(crate) mod workspace;
 use anyhow::Result;
 use clap::{ArgMatches, Subcommand};
 
+pub(crate) use self::archived::{find_encryption, follow_keys};
 pub(crate) use self::roster::list_left_behind;
 pub(crate) use self::status::ClusterHealth;
 use super::folder::ServerFolder;
@@ -42,7 +44,7 @@ pub(crate) enum MaintenanceCommand {
     Recover(recover::RecoverCommand),
     /// Save the cluster's data, keys and settings in a file
     Backup(backup::BackupCommand),
-    /// Restore the cluster from a backup, with this machine as its first server
+    /// Restore the cluster from an archive or a backup, with this machine as its first server
     Restore(Box<restore::RestoreCommand>),
 }
 

@@ -12,10 +12,10 @@ use super::refound::{NewStore, start_server};
 use super::survey::{Contact, Survey};
 use super::workspace::Workspace;
 use super::{join_names, majority};
-use crate::cluster::confirm::ConfirmFlags;
 use crate::cluster::folder::{LocalServer, ServerFolder, ServerPhase};
 use crate::cluster::keys::Keyring;
 use crate::cluster::settings::ServerRecord;
+use crate::confirm::ConfirmFlags;
 use crate::help;
 
 /// How long a recovery waits for a survivor that is still opening its data.

@@ -22,6 +22,7 @@ use store_rocks::{RocksEngines, RocksOptions};
 use super::remove::ENDPOINT_LEASES;
 use super::roster::{EPOCH_RECORD, Epoch, Roster, distinct_addresses};
 use super::survey::Contact;
+use crate::backup::point::raise_revision;
 use crate::cluster::banner::Banner;
 use crate::cluster::control_plane::DEFAULTS_RECORD;
 use crate::cluster::folder::{LocalServer, ServerFolder};
@@ -31,8 +32,6 @@ use crate::cluster::setup::ServerLaunch;
 use crate::cluster::token;
 use crate::server::wiring::STATE_OPENERS;
 
-/// How far the revision is raised if the clock is behind it. *Source*: etcd's recovery guide.
-const REVISION_BUMP: i64 = 1_000_000_000;
 const NODE_TOKENS: &str = "/registry/secrets/kube-system/bootstrap-token-";
 const READY_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -47,12 +46,15 @@ pub(super) struct NewStore<'a> {
 }
 
 impl NewStore<'_> {
-    pub(super) fn fill_from_snapshot(self, file: &Path) -> Result<()> {
+    pub(super) fn fill_from_backup(
+        self,
+        import: impl FnOnce(Refounding<'_>) -> Result<(), cluster_tools::ToolError>,
+    ) -> Result<()> {
         self.fill(|mut plan| {
             // A join token may have been revoked since the snapshot.
             let tokens = [format!("{PREFIX}{}", token::RECORDS), NODE_TOKENS.to_owned()];
             plan.writes.extend(tokens.map(delete_prefix));
-            Ok(plan.import_snapshot(STATE_OPENERS, file)?)
+            Ok(import(plan)?)
         })
     }
 
@@ -85,14 +87,7 @@ impl NewStore<'_> {
     fn fill(self, import: impl FnOnce(Refounding<'_>) -> Result<()>) -> Result<()> {
         let (folder, server, member) =
             (&self.staged.folder, &self.staged.state.server, self.member());
-        // Unlike a fixed increment, the time in microseconds also exceeds the revisions that an
-        // earlier restore of the same backup has handed out.
-        let now = jiff::Timestamp::now().as_microsecond();
-        let revision = if now > self.known_revision {
-            now
-        } else {
-            self.known_revision.saturating_add(REVISION_BUMP)
-        };
+        let revision = raise_revision(self.known_revision);
         let epoch = Epoch { revision, former: distinct_addresses(self.former) };
         let writes = vec![
             delete_prefix(format!("{PREFIX}{}", server_key(""))),

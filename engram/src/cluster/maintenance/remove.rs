@@ -14,10 +14,10 @@ use tokio::time::{sleep, timeout};
 
 use super::survey::{Survey, open_api};
 use super::{join_names, majority};
-use crate::cluster::confirm::ConfirmFlags;
 use crate::cluster::folder::LocalServer;
 use crate::cluster::records::{StoreClient, find_member, server_key, unpack};
 use crate::cluster::settings::ServerRecord;
+use crate::confirm::ConfirmFlags;
 use crate::help;
 
 /// The keys from which the API servers build the endpoints of the `kubernetes` Service.

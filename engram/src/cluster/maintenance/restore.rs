@@ -3,29 +3,32 @@
 //! Invariant: a running server that the backup or this machine knows either stops by itself
 //! afterwards, or the restore is rejected.
 
-use std::path::PathBuf;
-
 use anyhow::{Context as _, Result, ensure};
 use clap::{ArgMatches, Args};
 
+use super::archived::fetch_cluster;
 use super::backup::Manifest;
 use super::refound::{NewStore, start_server};
 use super::roster::{Roster, distinct_addresses};
 use super::survey::Contact;
 use super::workspace::Workspace;
 use super::{format_time, join_names};
+use crate::backup::point::PointFlags;
 use crate::cluster::config_file::GivenSettings;
-use crate::cluster::confirm::ConfirmFlags;
 use crate::cluster::flags::SetupFlags;
 use crate::cluster::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
 use crate::cluster::keys::Keyring;
 use crate::cluster::probe::ServerPorts;
 use crate::cluster::settings::ServerRecord;
+use crate::confirm::ConfirmFlags;
+use crate::server::wiring::STATE_OPENERS;
 
 /// The settings that a new machine takes from the backup. The others describe the old machine.
-const INHERITED: [&str; 8] = [
+const INHERITED: [&str; 10] = [
     "api-port",
     "apiserver-arg",
+    "backup-public-key",
+    "backup-url",
     "certificate-lifetime",
     "client-port",
     "controllers-arg",
@@ -36,8 +39,10 @@ const INHERITED: [&str; 8] = [
 
 #[derive(Args)]
 pub(crate) struct RestoreCommand {
-    /// A file that `engram cluster backup` wrote
-    file: PathBuf,
+    /// An archive (a folder, or s3://BUCKET/PREFIX), or a file that `engram cluster backup` wrote
+    source: std::path::PathBuf,
+    #[command(flatten)]
+    point: PointFlags,
     #[command(flatten)]
     confirm: ConfirmFlags,
     #[command(flatten)]
@@ -46,8 +51,21 @@ pub(crate) struct RestoreCommand {
 
 impl RestoreCommand {
     pub(super) async fn run(self, folder: &ServerFolder, matches: &ArgMatches) -> Result<()> {
-        let failed = || format!("cannot restore {}", self.file.display());
-        let backup = Manifest::read(&self.file).with_context(failed)?;
+        let source = self.source.to_string_lossy();
+        let failed = || {
+            format!(
+                "cannot restore {}",
+                if source.contains(":/") { "the archive" } else { &source }
+            )
+        };
+        let (backup, past) = match self.point.find_file(&source)? {
+            Some(_) => (Manifest::read(&self.source).with_context(failed)?, None),
+            None => {
+                let fetched =
+                    tokio::task::block_in_place(|| fetch_cluster(&source, &self.point, folder));
+                fetched.map(|(manifest, state)| (manifest, Some(state))).with_context(failed)?
+            }
+        };
         let workspace = Workspace::open(folder)?;
         let present = folder.find_server().with_context(|| format!("first move {folder} away"))?;
         let resumes = workspace.has_running_server();
@@ -91,7 +109,10 @@ impl RestoreCommand {
         let known_revision =
             revisions.chain(roster.map(|it| it.epoch.revision)).fold(backup.revision, i64::max);
         NewStore { staged: &staged, former, known_revision }
-            .fill_from_snapshot(&self.file)
+            .fill_from_backup(|plan| match past {
+                Some(state) => plan.import_past(STATE_OPENERS, &state),
+                None => plan.import_snapshot(STATE_OPENERS, &self.source),
+            })
             .with_context(failed)?;
         workspace.commit().await?;
         start_server(folder, resumes, self.setup.foreground).await

@@ -1,5 +1,7 @@
 //! Asks every server for its state. This needs neither a quorum nor a running local server.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, anyhow, bail};
 use controllers::joining::ClusterApi;
 use futures::future::join_all;
@@ -14,6 +16,8 @@ use crate::cluster::folder::{LocalServer, ServerState};
 use crate::cluster::management::CONNECT_TIMEOUT;
 use crate::cluster::settings::ServerRecord;
 use crate::cluster::{keys, probe};
+
+const BACKUP_GAP_MAX: Duration = Duration::from_secs(30);
 
 /// The management call that returns a [`ServerReport`].
 pub(crate) const CALL: &str = "v1/report";
@@ -82,6 +86,22 @@ fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String
     if is_open && member.leadership().is_leader {
         let text = "Every client of the store can change all keys: run `engram ctl auth enable`.";
         problems.push(text.to_owned());
+    }
+    for archiver in member.archivers() {
+        let (status, url) = (archiver.status(), &archiver.settings().url);
+        if status.head.rehearsal_failed {
+            problems.push(format!(
+                "The last rehearsal could not restore {url}: see the log of {}.",
+                server.name
+            ));
+        } else if status.gap > BACKUP_GAP_MAX && member.leadership().leader.is_some() {
+            let cause = status.error.unwrap_or(format!("{url} is slow"));
+            problems.push(format!(
+                "The backup of {} lacks the last {} s: {cause}",
+                server.name,
+                status.gap.as_secs()
+            ));
+        }
     }
     problems
 }

@@ -6,6 +6,6 @@ mod maintenance;
 mod manifests;
 mod rejections;
 mod repair;
-mod rig;
+pub(crate) mod rig;
 mod security;
 mod settings;

@@ -94,7 +94,7 @@ pub struct QuerySelection<'a> {
 pub type FindServed<'a> = &'a dyn Fn(&str, &str, &str) -> Option<Arc<ResourceFacts>>;
 
 /// The user, target and verb of a request.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Attributes {
     /// The user on whose behalf the request runs.
     pub user: Arc<User>,

@@ -28,7 +28,7 @@ pub struct ResourcePath {
 }
 
 /// A parsed request path.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Path {
     /// A path that names a resource in some group and version.
     Resource(ResourcePath),

@@ -52,6 +52,8 @@ pub struct EgressProxies {
     pub cluster: Option<EgressProxy>,
     /// The proxy of [`EgressNetwork::ControlPlane`].
     pub control_plane: Option<EgressProxy>,
+    /// Whether every connection fails, because the objects name the servers of another cluster.
+    pub is_isolated: bool,
 }
 
 /// A direct connection, or a tunnel through a proxy.
@@ -67,6 +69,11 @@ impl EgressProxies {
 impl EgressNetwork {
     pub(super) async fn connect(self, host: &str, port: u16) -> io::Result<EgressStream> {
         let proxies = PROXIES.get_or_init(EgressProxies::default);
+        if proxies.is_isolated {
+            return Err(io::Error::other(CallError::Connection(
+                "a fork calls no other server".into(),
+            )));
+        }
         let proxy = match self {
             Self::Cluster => &proxies.cluster,
             Self::ControlPlane => &proxies.control_plane,

@@ -156,6 +156,11 @@ impl EncryptedStorage {
         EncryptedStorage { inner, encryptor: self.encryptor.clone() }
     }
 
+    /// Decrypts a value that was read elsewhere, or marks it as undecryptable.
+    pub async fn decrypt(&self, stored: &mut StoredValue) {
+        self.encryptor.open_or_mark(&stored.key, &mut stored.value).await;
+    }
+
     /// Connects to the configured KMS plugins, and returns whether there are any. A plugin that
     /// does not respond is retried in the background.
     pub async fn start(&self) -> bool {

@@ -33,7 +33,7 @@ use super::metrics::{AbandonGuard, AlreadyCounted, GaugeGuard, Labels};
 use super::request_info::{self, RequestInfo};
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
-use super::{auditing, pages, proxy, streams, verbs, websocket};
+use super::{auditing, pages, past, proxy, streams, verbs, websocket};
 use crate::aggregation::Extension;
 use crate::audit::{AuditedBody, AuditedResponse, Record};
 use crate::fairness::RequestClass;
@@ -205,9 +205,13 @@ impl ApiState {
             if let Some(wanted) = impersonation::requested_user(&info.headers)? {
                 self.authorizers.ready().await?;
                 let user = impersonation::impersonate(&self.authorizers, &info.attributes, wanted);
-                info.attributes.user = Arc::new(Box::pin(user).await?);
-                notes.is_impersonated = true;
+                let user = Arc::new(Box::pin(user).await?);
+                WriteProgress::set_author(|| {
+                    format!("{} as {}", info.attributes.user.name, user.name)
+                });
+                (info.attributes.user, notes.is_impersonated) = (user, true);
             }
+            WriteProgress::set_author(|| info.attributes.user.name.clone());
             Ok::<(), Status>(())
         };
         replace_user.await.or_else(|status| self.apply_decision(Err(status), "", info, notes))
@@ -316,7 +320,7 @@ impl ApiState {
         seat: InflightPermit<'_>,
         id: &str,
     ) -> HttpResponse {
-        if let Some(extension) = extension {
+        if let Some(extension) = extension.filter(|_| info.past.is_none()) {
             let body = std::mem::take(body.body);
             // Release the seat, so that a hanging extension server cannot hold it. That server has
             // its own limit.
@@ -324,6 +328,7 @@ impl ApiState {
             return Box::pin(proxy::forward_request(self, info, &extension, id, body)).await;
         }
         let outcome = match &info.attributes.path {
+            _ if past::is_for_past(info) => Box::pin(past::handle(self, info, body)).await,
             Path::Resource(path) => verbs::handle(self, info, path, body).await,
             Path::Page(page) => pages::handle(self, info, &path::segments_of(page)).await,
         };

@@ -5,7 +5,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use api_base::access::path::{BadEscape, Path};
+use api_base::access::path::{BadEscape, Path, ResourcePath, decode_bytes};
 use api_base::access::user::User;
 use api_base::access::{Attributes, QuerySelection, Verb};
 use api_base::status::{Reason, Status};
@@ -26,13 +26,15 @@ const WATCH_TYPES: &str =
     "application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch";
 
 /// The parsed method, URL, headers and authorization attributes of a request.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct RequestInfo {
     pub(crate) attributes: Attributes,
     pub(crate) method: Method,
     pub(crate) query: Query,
     pub(crate) headers: HeaderMap,
     pub(crate) uri: Uri,
+    /// The point in a path that starts with `/past/POINT`. The attributes describe the rest.
+    pub(crate) past: Option<String>,
     /// The client's IP address.
     pub(crate) peer: Option<IpAddr>,
     /// The annotations for the request's audit record, if the request is audited.
@@ -52,17 +54,12 @@ impl RequestInfo {
         user: Arc<User>,
         served: &Catalogue,
     ) -> Result<Self, BadEscape> {
-        let path = Path::parse(head.uri.path())?;
+        let past =
+            head.uri.path().strip_prefix("/past/").and_then(|it| Some(it.split_at(it.find('/')?)));
+        let path = Path::parse(past.map_or(head.uri.path(), |(_, rest)| rest))?;
+        let past = past.map(|(point, _)| decode_bytes(point)).transpose()?;
         let query = Query::parse(head.uri.query());
-        let selected = QuerySelection {
-            watch: query.flag("watch").unwrap_or(false),
-            fields: query.first("fieldSelector").unwrap_or_default(),
-            labels: query.first("labelSelector").unwrap_or_default(),
-        };
-        let find = |group: &str, version: &str, plural: &str| {
-            Some(Arc::clone(&served.resource(group, version, plural)?.facts))
-        };
-        let attributes = Attributes::new(user, &head.method, path, selected, &find);
+        let attributes = resolve(user, &head.method, path, &query, served);
         let peer = head.extensions.get::<Peer>().map(|peer| peer.0);
         let wants_upgrade = || header(&head.headers, CONNECTION).to_lowercase().contains("upgrade");
         let upgrade = head.extensions.get::<OnUpgrade>().filter(|_| wants_upgrade()).cloned();
@@ -73,10 +70,17 @@ impl RequestInfo {
             query,
             headers,
             uri,
+            past: past.map(|point| String::from_utf8_lossy(&point).into_owned()),
             peer,
             annotations: None,
             upgrade,
         })
+    }
+
+    /// Returns this request as a server with other resources sees it. The action stays the same.
+    pub(super) fn resolve_in(&self, path: &ResourcePath, served: &Catalogue) -> Self {
+        let (user, path) = (Arc::clone(&self.attributes.user), Path::Resource(path.clone()));
+        Self { attributes: resolve(user, &self.method, path, &self.query, served), ..self.clone() }
     }
 
     /// Returns whether the request is a watch, whose response streams until one side ends it.
@@ -129,6 +133,24 @@ impl RequestInfo {
     fn pretty(&self) -> Option<bool> {
         negotiate::wants_pretty(self.query.first("pretty"), self.header(USER_AGENT))
     }
+}
+
+fn resolve(
+    user: Arc<User>,
+    method: &Method,
+    path: Path,
+    query: &Query,
+    served: &Catalogue,
+) -> Attributes {
+    let selected = QuerySelection {
+        watch: query.flag("watch").unwrap_or(false),
+        fields: query.first("fieldSelector").unwrap_or_default(),
+        labels: query.first("labelSelector").unwrap_or_default(),
+    };
+    let find = |group: &str, version: &str, plural: &str| {
+        Some(Arc::clone(&served.resource(group, version, plural)?.facts))
+    };
+    Attributes::new(user, method, path, selected, &find)
 }
 
 /// Returns whether requests with this method may modify data.

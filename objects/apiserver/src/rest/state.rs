@@ -19,28 +19,30 @@ use crate::aggregation::Aggregator;
 use crate::audit::AuditLog;
 
 /// The components that handle the requests of one API server.
+#[derive(Clone)]
 pub(crate) struct ApiState {
     pub(crate) registry: Arc<Registry>,
-    pub(crate) authenticator: Authenticator,
+    pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) authorizers: Arc<Authorizers>,
     pub(crate) aggregator: Arc<Aggregator>,
-    pub(crate) nodes: NodeCaller,
+    pub(crate) nodes: Arc<NodeCaller>,
     /// The discovery and OpenAPI documents.
-    pub(crate) documents: Documents,
-    pub(crate) large: super::LargeRequests,
+    pub(crate) documents: Arc<Documents>,
+    pub(crate) large: Arc<super::LargeRequests>,
     pub(crate) health: Health,
-    pub(crate) metrics: ApiMetrics,
+    pub(crate) metrics: Arc<ApiMetrics>,
     pub(crate) usage: Arc<usage::UsageTracker>,
-    pub(crate) certificates: super::CertificateExpiries,
+    pub(crate) certificates: Arc<super::CertificateExpiries>,
     pub(crate) audit: Option<Arc<AuditLog>>,
-    pub(crate) seats: InflightLimits,
-    pub(crate) writes: RunningWrites,
+    pub(crate) seats: Arc<InflightLimits>,
+    pub(crate) writes: Arc<RunningWrites>,
     pub(crate) apis: Arc<RuntimeConfig>,
-    pub(crate) watch_turns: WatchTurns,
+    pub(crate) watch_turns: Arc<WatchTurns>,
     /// The server's `host:port`, as reported in discovery.
     pub(crate) address: String,
     /// The token that is cancelled when the server stops, which ends watches.
     pub(crate) shutdown: CancellationToken,
+    pub(crate) past: Option<Arc<super::PastViews>>,
     pub(crate) draining: Arc<super::Draining>,
 }
 

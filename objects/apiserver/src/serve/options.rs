@@ -45,6 +45,8 @@ pub struct Options {
     pub store_tls: EtcdTls,
     /// The stores other than the main store, each with the key prefixes that it holds.
     pub other_stores: Vec<(Vec<String>, Arc<dyn Storage>)>,
+    /// The archive from which the past is served, if any.
+    pub past: Option<crate::past::PastSource>,
     /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
     /// The OpenID providers whose tokens are accepted.
@@ -139,6 +141,7 @@ impl Options {
             kubelets: KubeletOptions::default(),
             store_tls: EtcdTls::default(),
             other_stores: Vec::new(),
+            past: None,
             token_file: None,
             authentication: None,
             token_webhook: None,

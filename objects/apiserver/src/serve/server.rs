@@ -31,9 +31,7 @@ use super::tls::ServingTls;
 use crate::configuration::ConfigurationError;
 use crate::controllers::flow_control;
 use crate::resource_metrics;
-use crate::rest::{
-    self, ApiMetrics, ApiState, Documents, Health, InflightLimits, RunningWrites, WatchTurns,
-};
+use crate::rest::{self, ApiMetrics, ApiState, Documents, Health, InflightLimits, WatchTurns};
 
 /// An error that prevents the server from starting.
 #[derive(Debug, thiserror::Error)]
@@ -138,21 +136,22 @@ pub fn serve_connections(
     let health = steps.health(options.kms_check).with(options.more_checks).with(shutdown.health());
     let aggregator = identity.aggregator();
     let state = Arc::new(ApiState {
-        watch_turns: WatchTurns::start(),
-        documents: Documents::new(&registry, Arc::clone(&aggregator), Arc::clone(&options.apis)),
+        watch_turns: WatchTurns::start().into(),
+        documents: Documents::new(&registry, aggregator.clone(), options.apis.clone()).into(),
         apis: options.apis,
-        writes: RunningWrites::default(),
-        large: rest::LargeRequests::default(),
+        writes: Arc::default(),
+        large: Arc::default(),
+        past: options.past.map(rest::PastViews::start),
         aggregator,
-        nodes,
-        certificates,
-        authenticator,
+        nodes: nodes.into(),
+        certificates: certificates.into(),
+        authenticator: authenticator.into(),
         authorizers: Arc::clone(&authorization.authorizers),
         health: health.clone(),
-        metrics: ApiMetrics::new(),
+        metrics: ApiMetrics::new().into(),
         usage: options.usage,
         audit: options.audit,
-        seats,
+        seats: seats.into(),
         address: advertised_address(options.advertise, public),
         shutdown: shutdown.closing.clone(),
         draining: Arc::clone(&shutdown.draining),

@@ -8,6 +8,7 @@ mod proxy;
 mod retry;
 mod tls;
 mod transport;
+mod user;
 
 use std::fmt;
 use std::path::Path;
@@ -20,6 +21,7 @@ use kube::{Client, Config};
 use self::tls::TlsSource;
 
 pub use transport::ResponseBytesMax;
+pub use user::UserConfig;
 
 /// A client for the API server that sends no credentials.
 #[derive(Clone)]

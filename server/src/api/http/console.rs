@@ -31,6 +31,7 @@ const FILES: &[(&str, &str)] = files![
     "format.js",
     "icon.svg",
     "index.html",
+    "history.js",
     "keys.js",
     "kubernetes.js",
     "load.js",

@@ -1,9 +1,10 @@
-//! The metrics of repairs, limits and the audit log.
+//! The metrics of repairs, limits, backups and the audit log.
 //!
 //! Invariant: no label names a user or a prefix, because `/metrics` needs no authentication.
 
 use std::sync::atomic::Ordering;
 
+use archive::ArchiveStatus;
 use proto::admin::repair::State;
 
 use super::page::MetricsPage;
@@ -30,4 +31,29 @@ pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     );
     let lost = member.audit.lost.load(Ordering::Relaxed);
     page.counter("engram_audit_lost_lines_total", "Lines missing from the audit log", lost);
+    write_backups(member, page);
+}
+
+fn write_backups(member: &Member, page: &mut MetricsPage) {
+    let statuses = Vec::from_iter(member.archivers().iter().map(|it| (it.settings(), it.status())));
+    let mut gauge = |name, help, value: fn(&ArchiveStatus) -> f64| {
+        let mut family = page.family(name, help, "gauge");
+        for (settings, status) in &statuses {
+            let archive = if settings.is_local { "local" } else { "shared" };
+            family.sample("", &[("archive", archive)], value(status));
+        }
+    };
+    let help = "The age of the oldest write that cannot be restored; 0 unless this member writes";
+    gauge("engram_backup_gap_seconds", help, |it| it.gap.as_secs_f64());
+    let help = "The newest revision that this member has archived";
+    gauge("engram_backup_revision", help, |it| it.head.end.map_or(0, |end| end.revision) as f64);
+    let help = "1 if this member's last attempt to access the archive failed";
+    gauge("engram_backup_failing", help, |it| it.error.is_some().into());
+    gauge("engram_backup_size_bytes", "The size of the archive", |it| it.bytes as f64);
+    let help = "The time of the last rehearsal of a restore, or 0";
+    gauge("engram_backup_rehearsal_timestamp_seconds", help, |it| {
+        it.head.rehearsed_ms as f64 / 1e3
+    });
+    let help = "1 if the last rehearsal did not restore the live state";
+    gauge("engram_backup_rehearsal_failed", help, |it| it.head.rehearsal_failed.into());
 }

@@ -30,7 +30,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 
 pub(crate) struct AdminService {
     member: Arc<Member>,
-    /// Lets one scan for sizes run at a time.
+    /// Lets one scan for sizes or versions run at a time.
     scanning: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -172,6 +172,21 @@ impl Admin for AdminService {
             reader.prefix_sizes(&request.prefix)
         });
         Ok(Response::new(pb::SizesResponse { prefixes: scan.await.map_err(ServeError::from)? }))
+    }
+
+    async fn versions(
+        &self,
+        request: Request<pb::VersionsRequest>,
+    ) -> RpcResult<pb::VersionsResponse> {
+        let (_, request) = self.authorize(request).await?;
+        let (member, turn) =
+            (Arc::clone(&self.member), Arc::clone(&self.scanning).lock_owned().await);
+        let scan = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            member.read_versions(&request)
+        });
+        let versions = scan.await.map_err(|error| Status::internal(error.to_string()))?;
+        versions.map(Response::new).map_err(|error| Status::failed_precondition(error.to_string()))
     }
 
     async fn limit_list(

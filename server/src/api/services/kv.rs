@@ -96,7 +96,8 @@ impl Kv for KvService {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> RpcResult<spliced::TxnResponse> {
-        let (caller, request) = (Caller::from_request(&request), request.into_inner());
+        let caller = Caller::from_request(&request).with_author(&request);
+        let request = request.into_inner();
         validate::check_txn(&request, self.0.config().max_txn_ops).map_err(status)?;
         let mut response = if is_plain_read(&request) {
             self.0.read_txn(&caller, request).await?

@@ -92,7 +92,7 @@ impl Member {
             simple_token: SimpleTokens::random_prefix(),
         };
         let request = command::Request::Authenticate(request);
-        let applied = self.propose_as(&CallerIdentity::default(), request, 0).await?;
+        let applied = self.propose_as(&CallerIdentity::default(), "", request, 0).await?;
         match applied.response {
             Response::Auth(AuthEffect::Token { token, .. }) => Ok(token),
             _ => Err(ServeError::Unknown("the response does not match the request")),

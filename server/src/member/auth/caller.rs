@@ -19,7 +19,11 @@ const GATEWAY_HEADER: &str = "grpcgateway-accept";
 
 /// The credentials of a call and its log record. Cloning is cheap and copies no bytes.
 #[derive(Clone)]
-pub(crate) struct Caller(CallerCredential, Option<Arc<CallRecord>>);
+pub(crate) struct Caller {
+    credential: CallerCredential,
+    record: Option<Arc<CallRecord>>,
+    author: Option<Arc<str>>,
+}
 
 #[derive(Clone)]
 pub(crate) enum CallerCredential {
@@ -34,15 +38,32 @@ pub(crate) enum CallerCredential {
 }
 
 impl Caller {
+    const fn new(credential: CallerCredential) -> Self {
+        Self { credential, record: None, author: None }
+    }
+
+    /// Adds the user on whose behalf the client claims to write. No permission depends on it.
+    pub(crate) fn with_author<T>(self, request: &Request<T>) -> Self {
+        let name = request.metadata().get_bin(metadata::AUTHOR).and_then(|it| it.to_bytes().ok());
+        let author = name.map(|it| {
+            String::from_utf8_lossy(&it[..it.len().min(metadata::AUTHOR_BYTES_MAX)]).into()
+        });
+        Self { author, ..self }
+    }
+
+    pub(crate) fn author(&self) -> &str {
+        self.author.as_deref().unwrap_or_default()
+    }
+
     /// Returns the caller for the member's internal tasks, which is always authorized. Never use it
     /// for a client's request.
     pub(crate) const fn member() -> Self {
-        Caller(CallerCredential::Member, None)
+        Self::new(CallerCredential::Member)
     }
 
     /// Returns a caller without credentials, which is rejected wherever authentication is required.
     pub(crate) const fn anonymous() -> Self {
-        Caller(CallerCredential::Anonymous, None)
+        Self::new(CallerCredential::Anonymous)
     }
 
     /// Extracts a client's credentials from its request headers. `common_name` comes from the
@@ -51,11 +72,11 @@ impl Caller {
     pub(crate) fn from_headers(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Self {
         let token = headers.get(metadata::TOKEN).or_else(|| headers.get(metadata::AUTHORIZATION));
         if let Some(token) = token {
-            return Caller(CallerCredential::Token(token.clone()), None);
+            return Self::new(CallerCredential::Token(token.clone()));
         }
         match common_name {
             Some(name) if !headers.contains_key(GATEWAY_HEADER) => {
-                Caller(CallerCredential::CommonName(Arc::clone(name)), None)
+                Self::new(CallerCredential::CommonName(Arc::clone(name)))
             }
             _ => Caller::anonymous(),
         }
@@ -68,13 +89,13 @@ impl Caller {
     }
 
     pub(crate) fn from_extensions(extensions: &http::Extensions) -> Self {
-        let Caller(credential, _) = extensions.get().cloned().unwrap_or(Self::anonymous());
-        Caller(credential, extensions.get().cloned())
+        let caller = extensions.get().cloned().unwrap_or(Self::anonymous());
+        Self { record: extensions.get().cloned(), ..caller }
     }
 
     /// Returns the call's log record, or `None` for an internal call.
     pub(crate) fn record(&self) -> Option<&CallRecord> {
-        self.1.as_deref()
+        self.record.as_deref()
     }
 
     /// Updates the call's log record, if it has one.
@@ -88,21 +109,21 @@ impl Caller {
     /// required, but a certificate's name is kept, so that the watch continues when authentication
     /// is enabled.
     pub(crate) fn owner(&self, identity: CallerIdentity) -> Arc<str> {
-        match &self.0 {
+        match &self.credential {
             CallerCredential::CommonName(name) => Arc::clone(name),
             _ => identity.username,
         }
     }
 
     pub(super) fn credential(&self) -> &CallerCredential {
-        &self.0
+        &self.credential
     }
 }
 
 /// The debug output never includes a token.
 impl fmt::Debug for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
+        match &self.credential {
             CallerCredential::Member => f.write_str("the member"),
             CallerCredential::Anonymous => f.write_str("anonymous"),
             CallerCredential::Token(_) => f.write_str("a token"),

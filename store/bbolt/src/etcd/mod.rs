@@ -15,6 +15,7 @@
 //! Invariant: reading and then writing a database preserves every entry that this module knows.
 
 mod read;
+mod stream;
 mod summary;
 mod write;
 
@@ -22,6 +23,7 @@ use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
 
 pub use read::{HistoryChange, contents, each_change};
+pub use stream::{AddRow, SnapshotLayout};
 pub use summary::{Summary, summary};
 pub use write::write;
 

@@ -16,15 +16,17 @@ use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, RangeRequest,
     RangeResponse, TxnRequest, TxnResponse,
 };
+use proto::metadata::{AUTHOR, AUTHOR_BYTES_MAX};
 use proto::status::EtcdError;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use tokio::time::Instant;
+use tonic::metadata::MetadataValue;
 use tonic::{Code, Response, Status};
 
 use super::endpoints::{Endpoints, GrpcService, PickedEndpoint};
 use super::monitor::EndpointState;
-use crate::storage::{Revision, StorageError, WriteCertainty};
+use crate::storage::{Revision, StorageError, WriteCertainty, WriteProgress};
 
 /// The delay before the next attempt, once all endpoints have been tried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -69,8 +71,14 @@ impl Calls {
     }
 
     pub(super) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StorageError> {
+        let progress = WriteProgress::current();
+        let author =
+            progress.as_ref().and_then(WriteProgress::author).unwrap_or("system:apiserver");
+        let author =
+            MetadataValue::from_bytes(&author.as_bytes()[..author.len().min(AUTHOR_BYTES_MAX)]);
         let send = move |service| -> PendingResponse<_> {
-            let request = request.clone();
+            let mut request = tonic::Request::new(request.clone());
+            request.metadata_mut().insert_bin(AUTHOR, author.clone());
             async move { kv(service).txn(request).await }.boxed()
         };
         self.call(RetryClass::Write, send).await

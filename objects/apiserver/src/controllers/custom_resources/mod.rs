@@ -70,6 +70,21 @@ pub(crate) async fn run_controller(registry: Arc<Registry>, ready: oneshot::Send
     tokio::join!(follow, serve);
 }
 
+/// Serves the established CRDs of a registry that never changes. Their conversion webhooks are
+/// found through the Services of `live`.
+pub(crate) async fn serve_stored_definitions(
+    frozen: &Registry,
+    live: &Arc<Registry>,
+) -> Result<(), Status> {
+    let all = frozen
+        .list_cached(("apiextensions.k8s.io", "v1", "customresourcedefinitions"), None)
+        .await?;
+    let established = all.iter().filter(|it| is_condition_true(it, "Established"));
+    let served = established.filter_map(|it| reading::build_custom_resource(live, it).ok());
+    frozen.replace_custom(&[], &Vec::from_iter(served));
+    Ok(())
+}
+
 /// Returns the served resource for CustomResourceDefinitions.
 fn definitions_resource(registry: &Registry) -> Option<Arc<ServedResource>> {
     registry.resource("apiextensions.k8s.io", "v1", "customresourcedefinitions")

@@ -40,7 +40,7 @@ pub(crate) fn route<'a>(
     info: &'a RequestInfo,
     body: &'a mut CallBody,
 ) -> Option<BoxFuture<'a, HttpResponse>> {
-    let request = StreamRequest::of(state, info)?;
+    let request = StreamRequest::of(state, info).filter(|_| info.past.is_none())?;
     Some(Box::pin(async move { request.respond(body).await }))
 }
 

@@ -34,6 +34,7 @@ pub(super) const ADMIN_PATHS: &[GatewayPath] = &[
     entry("/v3/engram/history", ADMIN, "History"),
     entry("/v3/engram/load", ADMIN, "Load"),
     entry("/v3/engram/sizes", ADMIN, "Sizes"),
+    entry("/v3/engram/versions", ADMIN, "Versions"),
     entry("/v3/engram/limit/list", ADMIN, "LimitList"),
     entry("/v3/engram/limit/change", ADMIN, "LimitChange"),
     entry("/v3/engram/repair/reset", ADMIN, "RepairReset"),

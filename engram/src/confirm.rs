@@ -23,6 +23,11 @@ impl ConfirmFlags {
     pub(crate) fn confirm(self, steps: &[String]) -> Result<bool> {
         let lines = (1..).zip(steps).map(|(number, step)| format!("  {number}. {step}\n"));
         help::print_stdout(&format!("Plan:\n{}", lines.collect::<String>()));
+        self.ask()
+    }
+
+    /// Does the same as [`Self::confirm`], for a plan that has been printed.
+    pub(crate) fn ask(self) -> Result<bool> {
         if self.dry_run {
             help::print_stdout("Nothing was changed (--dry-run).\n");
         } else if !self.yes {

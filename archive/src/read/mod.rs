@@ -1,0 +1,56 @@
+//! Reads an archive. Nothing here writes to it.
+
+pub(crate) mod chain;
+pub(crate) mod inspect;
+pub(crate) mod journal;
+mod scratch;
+pub(crate) mod state;
+pub(crate) mod timeline;
+
+use std::path::PathBuf;
+
+use crate::bucket::{ArchiveUrl, Bucket};
+use crate::error::{ArchiveError, Result};
+use crate::format::KEYS;
+use crate::keys::PrivateKeys;
+use timeline::Timeline;
+
+/// An archive that is open for reading.
+#[derive(Clone)]
+pub struct Archive {
+    pub(crate) bucket: Bucket,
+    pub(crate) keys: PrivateKeys,
+    /// The folder for temporary files. They have no names, so a crash leaves none behind.
+    pub(crate) scratch: PathBuf,
+}
+
+impl std::fmt::Debug for Archive {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Archive({})", self.bucket.url)
+    }
+}
+
+impl Archive {
+    /// Opens an archive, without reading it yet. `scratch` is a folder for temporary files.
+    pub fn open(url: &ArchiveUrl, keys: PrivateKeys, scratch: PathBuf) -> Result<Self> {
+        Ok(Self { bucket: Bucket::open(url)?, keys, scratch })
+    }
+
+    /// Lists the timelines from old to new. *Errors*: there is none.
+    pub fn timelines(&self) -> Result<Vec<Timeline>> {
+        let all = Timeline::list_all(&self.bucket)?;
+        if all.is_empty() {
+            return Err(ArchiveError::Invalid(format!("{} holds no archive", self.bucket.url)));
+        }
+        Ok(all)
+    }
+
+    /// Returns the keys and settings of the `engram cluster` that wrote a timeline, if it has them.
+    pub fn cluster_keys(&self, timeline: &str) -> Result<Option<Vec<u8>>> {
+        let path = format!("{timeline}/{KEYS}");
+        match self.bucket.get(&path) {
+            Err(error) if error.is_missing() => Ok(None),
+            sealed => self.keys.unseal_bytes(&path, &sealed?).map(Some),
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Lists the files of a timeline, and chooses the timeline for a target.
+//!
+//! Invariant: a timeline is one history without gaps. A gap in its files is therefore damage.
+
+use proto::archive::{Position, TimelineHead};
+
+use crate::bucket::Bucket;
+use crate::error::{ArchiveError, Result};
+use crate::format::{self, CHANGES, HEAD, RECORD_BYTES, SNAPSHOTS};
+use crate::time::{format_time, now_ms};
+
+/// The longest time for which the head of a running writer stays unchanged.
+const ALIVE_WITHIN_MS: i64 = 120_000;
+/// How far a target may be ahead of this machine's clock.
+const CLOCK_SKEW_MS: i64 = 60_000;
+
+/// A point in the past.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    /// The newest state.
+    Latest,
+    /// The state at this Unix time in milliseconds.
+    Time(i64),
+    /// The last state that had this revision.
+    Revision(i64),
+    /// The last state with at most this log index and this revision.
+    Exact(u64, i64),
+}
+
+impl Target {
+    /// Returns whether a position is not after the target.
+    pub(crate) fn includes(self, position: Position) -> bool {
+        match self {
+            Self::Latest => true,
+            Self::Time(time_ms) => position.time_ms <= time_ms,
+            Self::Revision(revision) => position.revision <= revision,
+            Self::Exact(index, revision) => {
+                position.index <= index && position.revision <= revision
+            }
+        }
+    }
+
+    /// Returns whether a position is not before the target.
+    pub(crate) fn is_reached_at(self, position: Position) -> bool {
+        match self {
+            Self::Latest => false,
+            Self::Time(time_ms) => position.time_ms >= time_ms,
+            Self::Revision(revision) => position.revision >= revision,
+            Self::Exact(index, revision) => {
+                position.index >= index && position.revision >= revision
+            }
+        }
+    }
+}
+
+impl std::fmt::Display for Target {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match *self {
+            Self::Latest => f.write_str("the latest state"),
+            Self::Time(time_ms) => f.write_str(&format_time(time_ms)),
+            Self::Revision(revision) | Self::Exact(_, revision) => write!(f, "revision {revision}"),
+        }
+    }
+}
+
+/// A snapshot at a position, or the changes that follow a position.
+#[derive(Clone, Debug)]
+pub(crate) struct ArchiveFile {
+    pub(crate) path: String,
+    pub(crate) position: Position,
+    pub(crate) bytes: u64,
+}
+
+/// The files of one history.
+#[derive(Clone, Debug)]
+pub struct Timeline {
+    /// The name of the timeline's folder.
+    pub name: String,
+    /// The writer's latest record, or the default if that is missing or damaged.
+    pub head: TimelineHead,
+    /// The newest position that is known to have been written.
+    pub end: Position,
+    /// Both lists are sorted by index.
+    pub(crate) snapshots: Vec<ArchiveFile>,
+    pub(crate) changes: Vec<ArchiveFile>,
+}
+
+impl Timeline {
+    pub(crate) fn list_names(bucket: &Bucket) -> Result<Vec<String>> {
+        let mut names = bucket.list_folders()?;
+        names.retain(|name| format::parse_timeline_name(name).is_some());
+        names.sort();
+        Ok(names)
+    }
+
+    pub(crate) fn list_all(bucket: &Bucket) -> Result<Vec<Self>> {
+        let all = Self::list_names(bucket)?.into_iter().map(|name| Self::list(bucket, &name));
+        let mut all = all.collect::<Result<Vec<_>>>()?;
+        all.retain(|timeline| timeline.end != Position::default());
+        all.sort_by_key(|it| it.start().unwrap_or(it.end).time_ms);
+        Ok(all)
+    }
+
+    pub(crate) fn read_head(bucket: &Bucket, name: &str) -> Result<TimelineHead> {
+        let path = format!("{name}/{HEAD}");
+        format::decode_record(&path, &bucket.get(&path)?)
+    }
+
+    pub(crate) fn list(bucket: &Bucket, name: &str) -> Result<Self> {
+        // Order: the head is read first, so that it names no file that is newer than the list.
+        let head = ignore_damage(Self::read_head(bucket, name))?.unwrap_or_default();
+        let files = bucket.list(name)?;
+        let [snapshots, changes] = [SNAPSHOTS, CHANGES].map(|folder| {
+            let mut files = Vec::from_iter(files.iter().filter_map(|(path, bytes)| {
+                let position = format::parse_file_path(name, folder, path)?;
+                Some(ArchiveFile { path: path.clone(), position, bytes: *bytes })
+            }));
+            files.sort_by_key(|file| (file.position.index, file.position.time_ms));
+            files
+        });
+        let last = &changes[changes.len().saturating_sub(1)..];
+        let written = read_ends(bucket, last).pop().map(ignore_damage).transpose()?.flatten();
+        let named = last.iter().chain(snapshots.last()).map(|file| file.position);
+        let end = named.chain(head.end).chain(written).max_by_key(|end| end.index);
+        Ok(Self { name: name.to_owned(), head, end: end.unwrap_or_default(), snapshots, changes })
+    }
+
+    /// Returns the total size of the files.
+    pub fn bytes(&self) -> u64 {
+        self.snapshots.iter().chain(&self.changes).map(|file| file.bytes).sum()
+    }
+
+    /// Returns the snapshots, including the newest one if its file is missing.
+    pub(crate) fn expected_snapshots(&self) -> Vec<ArchiveFile> {
+        let order = |position: Position| (position.index, position.time_ms);
+        let listed = self.snapshots.last().map(|file| order(file.position));
+        let missing =
+            self.head.snapshot.filter(|it| Some(order(*it)) > listed).map(|position| ArchiveFile {
+                path: format::file_path(&self.name, SNAPSHOTS, position),
+                position,
+                bytes: 0,
+            });
+        self.snapshots.iter().cloned().chain(missing).collect()
+    }
+
+    /// Returns the position of the first snapshot.
+    pub(crate) fn start(&self) -> Option<Position> {
+        self.snapshots.first().map(|file| file.position).or(self.head.snapshot)
+    }
+
+    /// Returns the time up to which the timeline is known to have every change.
+    pub fn complete_until_ms(&self) -> i64 {
+        let snapshot_ms = self.snapshots.last().map_or(0, |file| file.position.time_ms);
+        self.end.time_ms.max(self.head.confirmed_ms).max(snapshot_ms)
+    }
+
+    /// Returns the files of changes from the last one that does not start after `index`.
+    pub(crate) fn changes_from(&self, index: u64) -> &[ArchiveFile] {
+        let after = self.changes.partition_point(|file| file.position.index <= index);
+        &self.changes[after.saturating_sub(1)..]
+    }
+
+    /// Chooses the timeline that has a target. *Errors*: none has it, or two clusters do.
+    pub fn choose<'a>(all: &'a [Self], name: Option<&str>, target: Target) -> Result<&'a Self> {
+        let reject = |text| Err(ArchiveError::Invalid(text));
+        let named = || {
+            all.iter()
+                .filter(|it| name.is_none_or(|name| it.name.eq_ignore_ascii_case(name.trim())))
+        };
+        let Some(first) = named().find_map(Self::start) else {
+            return reject(match name.filter(|_| named().count() == 0) {
+                Some(name) => format!("the archive has no timeline {name:?}"),
+                None => "the archive has no snapshot yet".to_owned(),
+            });
+        };
+        let time_ms = if let Target::Time(time_ms) = target { Some(time_ms) } else { None };
+        if time_ms > Some(now_ms() + CLOCK_SKEW_MS) {
+            return reject(format!("{target} is in the future"));
+        }
+        let begun = || named().filter(|it| it.start().is_some_and(|start| target.includes(start)));
+        let reach = |it: &Self| match target {
+            Target::Latest | Target::Time(_) => {
+                it.complete_until_ms().min(time_ms.unwrap_or(i64::MAX))
+            }
+            Target::Revision(revision) | Target::Exact(_, revision) => {
+                it.end.revision.min(revision)
+            }
+        };
+        let Some(best) = begun().max_by_key(|it| reach(it)) else {
+            let (revision, time) = (first.revision, format_time(first.time_ms));
+            return reject(format!(
+                "{target} is before the first point, which is revision {revision}, at {time}"
+            ));
+        };
+        let precedes = |one: &Self, other: &Self| {
+            Some(one.complete_until_ms()) <= other.start().map(|it| it.time_ms)
+        };
+        let is_rival = |it: &&Self| match target {
+            _ if it.name == best.name => false,
+            Target::Latest | Target::Time(_) => {
+                !precedes(it, best)
+                    && !precedes(best, it)
+                    && reach(best) - reach(it) < ALIVE_WITHIN_MS
+            }
+            _ => {
+                target.is_reached_at(it.end)
+                    && best.start().is_some_and(|start| start.revision < it.end.revision)
+            }
+        };
+        if let Some(rival) = begun().find(is_rival) {
+            let (one, other) = (&rival.name, &best.name);
+            return reject(format!(
+                "the timelines {one} and {other} both have {target}: choose one with --timeline"
+            ));
+        }
+        Ok(best)
+    }
+}
+
+/// Reads the headers of files of changes, and returns the position at which each file ends.
+pub(crate) fn read_ends(bucket: &Bucket, files: &[ArchiveFile]) -> Vec<Result<Position>> {
+    let paths = Vec::from_iter(files.iter().map(|file| file.path.clone()));
+    let read =
+        files.iter().zip(bucket.get_many(&paths, RECORD_BYTES as u64)).map(|(file, start)| {
+            // A request for a range of an empty file fails.
+            let (bytes, size) = if file.bytes == 0 { Default::default() } else { start? };
+            Ok(format::decode_header(&file.path, file.position, size, &bytes)?
+                .end
+                .unwrap_or_default())
+        });
+    read.collect()
+}
+
+pub(crate) fn ignore_damage<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_damage() => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,228 @@
+//! Uploads the buffer to a timeline.
+//!
+//! Invariants: a writer continues a timeline only if its end is in the member's own history. A file
+//! is named after the end of its predecessor and is created only if it does not exist, so of two
+//! writers only one extends the timeline.
+
+use std::time::{Duration, Instant};
+
+use proto::archive::{Position, TimelineHead};
+
+use super::{ClusterKeys, Session, Writer};
+use crate::error::{ArchiveError, Result};
+use crate::format::{self, CHANGES, HEAD, KEYS};
+use crate::read::chain::MERGED_FILES_MAX;
+use crate::read::timeline::{Timeline, ignore_damage};
+use crate::time::now_ms;
+
+/// How long a change waits for others to share its file.
+const UPLOAD_DELAY: Duration = Duration::from_millis(800);
+/// The uncompressed size at which a file is complete.
+const FILE_BYTES: usize = 4 << 20;
+/// The interval at which the writer updates the head, and at which followers read it.
+const HEAD_INTERVAL: Duration = Duration::from_secs(10);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+pub(super) fn run(writer: &Writer) {
+    let mut uploader = Uploader {
+        writer,
+        run: FileRun::default(),
+        saved_head: None,
+        saved_keys: None,
+        followed: None,
+    };
+    writer.repeat(0, RETRY_PAUSE_MAX, || uploader.step());
+    if let Err(error) = uploader.upload_due().and_then(|()| uploader.save_head()) {
+        tracing::warn!(archive = %writer.settings.url, %error, "cannot archive the last changes");
+    }
+}
+
+struct Uploader<'a> {
+    writer: &'a Writer,
+    run: FileRun,
+    saved_head: Option<(Instant, TimelineHead)>,
+    saved_keys: Option<ClusterKeys>,
+    /// When this member last read the head as a follower.
+    followed: Option<Instant>,
+}
+
+/// The latest small files, which will be merged.
+#[derive(Default)]
+struct FileRun {
+    starts: Vec<Position>,
+    changes: Vec<u8>,
+}
+
+impl Uploader<'_> {
+    fn step(&mut self) -> Result<()> {
+        if !self.writer.must_write() {
+            return self.follow();
+        }
+        if self.writer.session().is_none() {
+            self.begin_session()?;
+        }
+        self.upload_due()?;
+        self.save_head()
+    }
+
+    /// Drops the entries that the leader has archived.
+    fn follow(&mut self) -> Result<()> {
+        // A leader that steps down in order to stop may be the last member with a quorum.
+        let flushed = self.upload_due().and_then(|()| self.save_head());
+        let mut state = self.writer.state.lock();
+        (state.session, state.unrestorable_since) = (None, None);
+        drop(state);
+        if self.followed.is_some_and(|at| at.elapsed() < HEAD_INTERVAL) {
+            return flushed;
+        }
+        let bucket = self.writer.bucket()?;
+        for name in Timeline::list_names(bucket)?.iter().rev().take(3) {
+            let end = ignore_damage(Timeline::read_head(bucket, name))?.and_then(|head| head.end);
+            if end.is_some_and(|end| self.writer.buffer.release(end)) {
+                break;
+            }
+        }
+        self.followed = Some(Instant::now());
+        flushed
+    }
+
+    fn begin_session(&mut self) -> Result<()> {
+        let Writer { buffer, source, settings, .. } = self.writer;
+        let mut all = Timeline::list_all(self.writer.bucket()?)?;
+        // Order: a timeline of this cluster that was listed before is not ahead of the buffer now.
+        source.catch_up()?;
+        // If the last file is damaged, its name is taken and its end is unknown.
+        all.retain(|it| it.changes.last().is_none_or(|last| last.position.index < it.end.index));
+        all.sort_by_key(|timeline| timeline.end.index);
+        let (timeline, head) = match all.into_iter().rfind(|timeline| buffer.release(timeline.end))
+        {
+            Some(Timeline { name, head, end, snapshots, .. }) => {
+                let snapshot = snapshots.last().map(|file| file.position);
+                (name, TimelineHead { end: Some(end), snapshot, ..head })
+            }
+            None => {
+                let (timeline, end) = (format::new_timeline_name(), buffer.end());
+                tracing::info!(archive = %settings.url, timeline, "beginning a new timeline");
+                (timeline, TimelineHead { end: Some(end), ..TimelineHead::default() })
+            }
+        };
+        let (began, mut state) = (Instant::now(), self.writer.state.lock());
+        if head.snapshot.is_none() {
+            state.unrestorable_since.get_or_insert(began - buffer.backlog().0);
+        }
+        buffer.release(head.end.unwrap_or_default());
+        state.session = Some(Session { began, timeline, head });
+        (self.run, self.saved_head, self.saved_keys) = Default::default();
+        drop(state);
+        self.save_head()
+    }
+
+    fn is_finishing(&self) -> bool {
+        self.writer.is_stopping() || !self.writer.must_write()
+    }
+
+    fn upload_due(&mut self) -> Result<()> {
+        let (buffer, last_index) = (&self.writer.buffer, self.writer.buffer.end().index);
+        while let Some(session) = self.writer.session() {
+            let ((age, bytes), start) = (buffer.backlog(), session.head.end.unwrap_or_default());
+            let is_large = bytes >= FILE_BYTES.min(buffer.bytes_max() / 4);
+            let may_wait = bytes > 0 && age < UPLOAD_DELAY && !is_large && !self.is_finishing();
+            if start.index >= last_index || may_wait {
+                break;
+            }
+            if !self.upload_after(&session, start)? {
+                self.writer.state.lock().session = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// Uploads one file. Returns false if the session cannot continue.
+    fn upload_after(&mut self, session: &Session, start: Position) -> Result<bool> {
+        let Writer { buffer, data_keys, settings, .. } = self.writer;
+        let Some((end, changes)) = buffer.read_after(start, FILE_BYTES) else {
+            let (url, revision) = (&settings.url, start.revision);
+            tracing::warn!(archive = %url, revision, "the changes after this revision are no longer buffered");
+            return Ok(false);
+        };
+        // Order: a key is in the archive before the values that it encrypts.
+        self.save_keys(session)?;
+        if self.run.starts.len() == MERGED_FILES_MAX
+            || self.run.changes.len() + changes.len() > FILE_BYTES
+        {
+            self.merge_run(session, start)?;
+        }
+        let file = format::encode_changes([start, end], &changes, data_keys)?;
+        let (path, stored) = (format::file_path(&session.timeline, CHANGES, start), file.len());
+        if !self.writer.bucket()?.create(&path, file)? {
+            return Ok(false);
+        }
+        self.writer.update_head(session, |head| head.end = Some(end));
+        buffer.release(end);
+        self.run.starts.push(start);
+        self.run.changes.extend(&changes);
+        let written = &mut self.writer.state.lock().written_bytes;
+        *written = (written.0 + changes.len() as u64, written.1 + stored as u64);
+        Ok(true)
+    }
+
+    /// Replaces the first file of the run with a file that has all its changes.
+    fn merge_run(&mut self, session: &Session, end: Position) -> Result<()> {
+        let FileRun { starts, changes } = std::mem::take(&mut self.run);
+        // Merging a few large files would only double the traffic.
+        let Some((first, others)) = starts.split_first().filter(|it| it.1.len() > 3) else {
+            return Ok(());
+        };
+        let path = |start: &Position| format::file_path(&session.timeline, CHANGES, *start);
+        let file = format::encode_changes([*first, end], &changes, &self.writer.data_keys)?;
+        self.writer.bucket()?.put(&path(first), file)?;
+        self.writer.state.lock().obsolete.extend(others.iter().map(path));
+        Ok(())
+    }
+
+    fn save_keys(&mut self, session: &Session) -> Result<()> {
+        let keys = self.writer.source.cluster_keys()?;
+        let Some(keys) = keys.filter(|it| self.saved_keys.as_ref() != Some(it)) else {
+            return Ok(());
+        };
+        let public_keys = &self.writer.settings.public_keys;
+        if !public_keys.is_empty() {
+            let sealed = public_keys.seal_bytes(&keys.content)?;
+            self.writer.bucket()?.put(&format!("{}/{KEYS}", session.timeline), sealed)?;
+        }
+        self.writer.update_head(session, |head| head.owner.clone_from(&keys.owner));
+        self.saved_keys = Some(keys);
+        Ok(())
+    }
+
+    fn save_head(&mut self) -> Result<()> {
+        let Some(session) = self.writer.session() else { return Ok(()) };
+        let events = |head: &TimelineHead| (head.snapshot, head.rehearsed_ms);
+        match &self.saved_head {
+            // Each snapshot writes the keys again, in case their file was lost.
+            Some((_, saved)) if events(saved) != events(&session.head) => self.saved_keys = None,
+            Some((at, _)) if at.elapsed() < HEAD_INTERVAL && !self.is_finishing() => return Ok(()),
+            _ => {}
+        }
+        self.save_keys(&session)?;
+        let (time_ms, end) = (now_ms(), session.head.end.unwrap_or_default());
+        let is_idle = || self.writer.buffer.end().index == end.index;
+        if is_idle() && !self.is_finishing() && self.writer.source.catch_up().is_ok() && is_idle() {
+            self.writer.update_head(&session, |head| head.confirmed_ms = time_ms);
+        }
+        let (bucket, path) = (self.writer.bucket()?, format!("{}/{HEAD}", session.timeline));
+        let next = format::file_path(&session.timeline, CHANGES, end);
+        // An idle writer has no other occasion to notice that another writer has continued.
+        if ignore_damage(bucket.get(&next))?.is_some() {
+            self.writer.state.lock().session = None;
+        }
+        let Some(Session { head, .. }) = self.writer.session() else { return Ok(()) };
+        bucket.put(&path, format::encode_record(&head))?;
+        if self.saved_head.is_none() && bucket.create(&path, format::encode_record(&head))? {
+            let text = "the server ignores If-None-Match, so two clusters could write one timeline";
+            return Err(ArchiveError::Invalid(text.to_owned()));
+        }
+        self.saved_head = Some((Instant::now(), head));
+        Ok(())
+    }
+}

@@ -1,0 +1,6 @@
+//! Tests an archive in a folder, with a model in place of a member.
+
+mod damage;
+mod model;
+mod timelines;
+mod upkeep;

@@ -1,0 +1,82 @@
+//! Tests which writers continue a timeline, and which begin a new one.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use engram_archive::*;
+
+use crate::model::*;
+
+#[test]
+fn a_new_leader_uploads_the_changes_that_the_old_leader_did_not() {
+    let (folder, old, new) =
+        (tempfile::tempdir().unwrap(), OneKeyStore::new(1 << 20), OneKeyStore::new(1 << 20));
+    let archiver = old.start(settings(folder.path()));
+    old.put(b"a");
+    wait_until(|| archiver.stop());
+    let points = ["a", "b", "c"].map(|value| {
+        let before = now_ms();
+        wait_until(|| now_ms() > before + 1);
+        new.put(value.as_bytes())
+    });
+    let _archiver = new.start(settings(folder.path()));
+    let archive = open(folder.path(), PrivateKeys::default());
+    assert_eq!(archive.timelines().unwrap().len(), 1);
+    let at = |target| restore(&archive, None, target);
+    assert_eq!(
+        [at(Target::Time(points[1].time_ms - 1)), at(Target::Time(points[1].time_ms))],
+        ["a", "b"]
+    );
+    assert!(at(Target::Time(0)).contains("before the first point"));
+    assert!(at(Target::Revision(5)).contains("the last point before it is revision 4"));
+}
+
+#[test]
+fn two_copies_of_one_cluster_never_write_the_same_timeline() {
+    let (folder, copies) =
+        (tempfile::tempdir().unwrap(), [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER)));
+    let archivers = copies.each_ref().map(|copy| copy.start(settings(folder.path())));
+    for (at, value) in ["one 2", "two 2", "one 3", "two 3"].iter().enumerate() {
+        copies[at % 2].archive(&archivers[at % 2], value.as_bytes());
+    }
+    let archive = open(folder.path(), PrivateKeys::default());
+    let read =
+        |it: &Timeline| [2, 3].map(|at| restore(&archive, Some(&it.name), Target::Revision(at)));
+    assert_eq!(
+        Vec::from_iter(archive.timelines().unwrap().iter().map(read)),
+        [["one 2", "one 3"], ["two 2", "two 3"]]
+    );
+    for target in [Target::Latest, Target::Revision(2), Target::Revision(3)] {
+        assert!(restore(&archive, None, target).contains("choose one with --timeline"), "{target}");
+    }
+}
+
+#[test]
+fn an_overflow_begins_a_new_timeline_and_a_journal_reports_the_gap() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    let archiver = model.start(settings(folder.path()));
+    model.archive(&archiver, b"a");
+    model.leads.store(false, Ordering::Relaxed);
+    wait_until(|| archiver.status().head.end.is_none());
+    (0..10).for_each(|_| _ = model.put(b"lost"));
+    model.put(b"b");
+    model.leads.store(true, Ordering::Relaxed);
+    model.wait_for(&archiver);
+    let archive = open(folder.path(), PrivateKeys::default());
+    assert_eq!(restore(&archive, None, Target::Latest), "b");
+    assert!(restore(&archive, None, Target::Revision(5)).contains("before it is revision 2"));
+    let query = JournalQuery {
+        since_ms: Some(0),
+        until: Target::Latest,
+        timeline: None,
+        live_revision: 0,
+        wants: &|_| true,
+        timeout: Duration::MAX,
+    };
+    let journal = archive.journal(&query).unwrap();
+    assert_eq!(
+        Vec::from_iter(journal.keys[&b"k"[..]].iter().map(|it| journal.value(it).unwrap())),
+        ["first", "a", "b"]
+    );
+    assert!(journal.notes[0].contains("only the sum of the changes"));
+}

@@ -1,0 +1,90 @@
+//! Tests merging, pruning and rehearsals.
+
+use std::fs;
+use std::time::Duration;
+
+use engram_archive::*;
+
+use crate::model::*;
+
+#[test]
+fn a_reader_follows_files_that_were_merged_after_it_listed_them() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(2 << 20));
+    let archiver = model.start(settings(folder.path()));
+    (b'a'..=b'f').for_each(|byte| _ = model.archive(&archiver, &vec![byte; 650_000]));
+    let (archive, parts) =
+        (open(folder.path(), PrivateKeys::default()), list_files(folder.path(), "changes"));
+    let listed = archive.timelines().unwrap().remove(0);
+    model.archive(&archiver, &vec![b'g'; 650_000]);
+    wait_until(|| archiver.stop());
+    for deleted in [3, 5, 1, 4, 2] {
+        drop(fs::remove_file(&parts[deleted]));
+        assert_eq!(
+            archive.fetch(&listed, Target::Revision(6), &|_, _| ()).unwrap().position.revision,
+            6
+        );
+        assert_eq!(restore(&archive, None, Target::Latest), "gggggggg");
+        assert!(archive.inspect(&listed, false).unwrap().damage.is_empty());
+    }
+}
+
+#[test]
+fn retention_keeps_a_restorable_chain_and_the_files_of_others() {
+    let (folder, lost, model) = (
+        tempfile::tempdir().unwrap(),
+        OneKeyStore::new(SMALL_BUFFER),
+        OneKeyStore::new(SMALL_BUFFER),
+    );
+    let archiver = lost.start(settings(folder.path()));
+    lost.archive(&archiver, b"precious");
+    wait_until(|| archiver.stop());
+    let archive = open(folder.path(), PrivateKeys::default());
+    let old = archive.timelines().unwrap().remove(0);
+    let foreign = folder.path().join(&old.name).join("notes.txt");
+    fs::write(&foreign, "mine").unwrap();
+    wait_until(|| now_ms() > old.complete_until_ms() + 2000);
+
+    let began_ms = now_ms();
+    let archiver = model
+        .start(ArchiveSettings { retention: Duration::from_secs(2), ..settings(folder.path()) });
+    wait_until(|| archive.timelines().unwrap().len() == 1);
+    assert!(now_ms() >= began_ms + 2000, "a new cluster must not delete the only backup at once");
+    [b"a", b"b"].iter().for_each(|value| _ = model.archive(&archiver, *value));
+    wait_until(|| restore(&archive, None, Target::Revision(2)).contains("before the first point"));
+    assert_eq!(restore(&archive, None, Target::Latest), "b");
+    assert!(foreign.exists());
+}
+
+#[test]
+fn the_size_limit_shortens_the_retention() {
+    let (folder, model, limit) = (tempfile::tempdir().unwrap(), OneKeyStore::new(100_000), 500_000);
+    let archiver =
+        model.start(ArchiveSettings { bytes_max: Some(limit), ..settings(folder.path()) });
+    let archive = open(folder.path(), PrivateKeys::default());
+    for _ in 0..30 {
+        model.archive(&archiver, &Vec::from_iter(rand::random_iter::<u8>().take(40_000)));
+        wait_until(|| archive.timelines().unwrap()[0].bytes() <= limit);
+    }
+    wait_until(|| {
+        archive.fetch(&archive.timelines().unwrap()[0], Target::Revision(30), &|_, _| ()).is_ok()
+    });
+}
+
+#[test]
+fn a_rehearsal_needs_no_private_key_and_a_failed_one_causes_a_new_snapshot() {
+    let (folder, model, key) =
+        (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER), PrivateKeys::generate());
+    let rehearsal_interval = Some(Duration::from_secs(1));
+    let archiver = model.start(ArchiveSettings {
+        public_keys: key.public(),
+        rehearsal_interval,
+        ..settings(folder.path())
+    });
+    model.archive(&archiver, b"a");
+    wait_until(|| archiver.status().head.rehearsed_ms > 0);
+    assert!(!archiver.status().head.rehearsal_failed);
+    fs::write(&list_files(folder.path(), "changes")[0], "damaged").unwrap();
+    wait_until(|| archiver.status().head.rehearsal_failed);
+    wait_until(|| !archiver.status().head.rehearsal_failed);
+    assert_eq!(restore(&open(folder.path(), key), None, Target::Latest), "a");
+}

@@ -1,0 +1,94 @@
+//! Puts the cluster's keys and settings into its archives, and reads them for a restore.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use archive::{Archive, ArchiveError, ClusterKeys, PastState, Timeline};
+
+use super::backup::Manifest;
+use super::roster::Roster;
+use crate::backup::point::{PointFlags, fetch, highest_revision, open_archive};
+use crate::cluster::folder::{LocalServer, ServerFolder};
+use crate::cluster::keys::Keyring;
+
+/// Returns a function that reads the current keys of a running server.
+pub(crate) fn follow_keys(local: LocalServer) -> server::ReadClusterKeys {
+    let read = move || -> Result<ClusterKeys> {
+        let manifest = describe(&local)?;
+        Ok(ClusterKeys {
+            owner: manifest.keyring.origin().to_owned(),
+            content: serde_json::to_vec(&manifest)?,
+        })
+    };
+    Arc::new(move || read().map_err(|error| ArchiveError::Unavailable(format!("{error:#}"))))
+}
+
+fn describe(local: &LocalServer) -> Result<Manifest> {
+    let servers =
+        Roster::load(&local.folder).map_or(vec![local.state.server.clone()], |it| it.with_former());
+    Manifest::new(local, servers)
+}
+
+/// Downloads a point of an archive, and returns it with the keys and settings for it. It blocks.
+pub(super) fn fetch_cluster(
+    url: &str,
+    point: &PointFlags,
+    folder: &ServerFolder,
+) -> Result<(Manifest, PastState)> {
+    let archive = open_archive(url, point.key_file.as_deref(), &folder.0)?;
+    let all = archive.timelines()?;
+    let timeline = Timeline::choose(&all, point.timeline.as_deref(), point.target())?;
+    let own = folder.read_server().and_then(|local| describe(&local)).ok();
+    let mut manifest = match own.filter(|it| it.keyring.origin() == timeline.head.owner) {
+        Some(own) if point.key_file.is_none() => own,
+        own => match read_newest_keys(&archive, &all, timeline)?.or(own) {
+            Some(manifest) => manifest,
+            None if timeline.head.owner.is_empty() => {
+                bail!("no `engram cluster` wrote it: use `engram backup restore`")
+            }
+            None => bail!(
+                "it lacks the cluster's keys, because it was written without --backup-public-key: \
+                 restore it on a server of that cluster"
+            ),
+        },
+    };
+    let state = fetch(&archive, timeline, point.target())?;
+    (manifest.created_s, manifest.revision) =
+        (state.position.time_ms / 1000, highest_revision(&all));
+    Ok((manifest, state))
+}
+
+/// Nodes and kubeconfigs follow each rotation, so a later timeline's keys take precedence.
+fn read_newest_keys(
+    archive: &Archive,
+    all: &[Timeline],
+    timeline: &Timeline,
+) -> Result<Option<Manifest>> {
+    let read = |it: &Timeline| {
+        archive.cluster_keys(&it.name)?.map(|bytes| Manifest::parse(&bytes)).transpose()
+    };
+    let related =
+        all.iter().filter(|it| it.head.owner == timeline.head.owner && it.name != timeline.name);
+    let others = related.filter_map(|it| read(it).ok().flatten());
+    let newer = |old: Manifest, new: Manifest| {
+        if new.keyring.descends_from(&old.keyring) { new } else { old }
+    };
+    Ok(read(timeline)?.into_iter().chain(others).reduce(newer))
+}
+
+/// Returns the `EncryptionConfiguration` of the cluster that wrote a backup file or an archive, if
+/// its keys are in it, or in the server's folder around a local archive.
+pub(crate) fn find_encryption(
+    source: &Path,
+    archive: Option<(&Archive, &Timeline)>,
+) -> Option<String> {
+    let keyring = match archive {
+        None => Manifest::read(source).ok()?.keyring,
+        Some((archive, timeline)) => match read_newest_keys(archive, &[], timeline) {
+            Ok(Some(manifest)) => manifest.keyring,
+            _ => Keyring::load(&source.join("..")).ok()?,
+        },
+    };
+    Some(keyring.encryption_configuration())
+}

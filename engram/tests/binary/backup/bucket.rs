@@ -1,0 +1,206 @@
+//! Tests a cluster that archives to an S3 server, while leaders die and the bucket fails.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use proto::etcdserverpb as pb;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+use services::etcdserverpb::kv_client::KvClient;
+use services::etcdserverpb::lease_client::LeaseClient;
+use services::etcdserverpb::maintenance_client::MaintenanceClient;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+use tonic::transport::Channel;
+
+use super::*;
+use crate::quorum::leader;
+
+const WORKS: u8 = 0;
+const LOSES_REQUESTS: u8 = 1;
+/// The server carries a request out, but the client does not learn that.
+const LOSES_RESPONSES: u8 = 2;
+
+/// Starts an S3 server behind a proxy that has the given fault. Returns it with the archive's URL.
+async fn start_bucket(shell: &Shell, fault: Arc<AtomicU8>) -> (Process, String) {
+    let (program, port) = (
+        programs::peers_with(&["start-s3"]).join("start-s3"),
+        programs::free_port_with(&[1, 2, 3, 4, 5, 6, 7]).expect("free ports"),
+    );
+    let mut start = command(&program, &["s3", &port.to_string()]);
+    start.current_dir(&shell.0).envs(CREDENTIALS).env("PATH", "/usr/bin:/bin");
+    let server = Process::once_logged(start.spawn().expect("it starts"), port, "S3 is ready").await;
+    let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let url = format!("s3://backups/a/b?endpoint=http://{}", proxy.local_addr().expect("bound"));
+    tokio::spawn(async move {
+        while let Ok((client, _)) = proxy.accept().await {
+            tokio::spawn(relay(client, port, Arc::clone(&fault)));
+        }
+    });
+    (server, url)
+}
+
+async fn relay(mut client: TcpStream, port: u16, fault: Arc<AtomicU8>) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
+    client.set_nodelay(true).and(server.set_nodelay(true))?;
+    let (mut request, mut response) = (vec![0; 65_536], vec![0; 65_536]);
+    loop {
+        let (bytes, to, lost_in) = tokio::select! {
+            read = client.read(&mut request) => (&request[..read?], &mut server, LOSES_REQUESTS),
+            read = server.read(&mut response) => (&response[..read?], &mut client, LOSES_RESPONSES),
+        };
+        if bytes.is_empty() || fault.load(Ordering::Relaxed) == lost_in {
+            return Ok(());
+        }
+        to.write_all(bytes).await?;
+    }
+}
+
+/// Makes a few random changes, and returns the hash after them. No compaction can follow at the
+/// revision of that hash, because each round begins with a put.
+async fn change_and_hash(
+    channel: Channel,
+    random: &mut StdRng,
+    key: String,
+) -> Result<pb::HashKvResponse, tonic::Status> {
+    let (mut kv, mut leases) = (KvClient::new(channel.clone()), LeaseClient::new(channel.clone()));
+    let lease = leases.lease_grant(pb::LeaseGrantRequest { id: 0, ttl: 2 }).await?.into_inner().id;
+    let put = |key: String, lease| pb::PutRequest {
+        value: key.clone().into(),
+        key: key.into(),
+        lease,
+        ..Default::default()
+    };
+    let revision = kv.put(put(key, 0)).await?.into_inner().header.expect("a header").revision;
+    let puts = [0, 0, lease, lease]
+        .map(|lease| (kv.clone(), put(format!("k{}", random.random_range(0..40)), lease)));
+    join_all(puts.map(async |(mut kv, put)| kv.put(put).await)).await;
+    let range = pb::DeleteRangeRequest { key: "k1".into(), range_end: "k3".into(), prev_kv: false };
+    match random.random_range(0..10) {
+        0 => _ = kv.compact(pb::CompactionRequest { revision, physical: false }).await?,
+        1 => _ = kv.delete_range(range).await?,
+        2 => _ = leases.lease_revoke(pb::LeaseRevokeRequest { id: lease }).await?,
+        _ => {}
+    }
+    Ok(MaintenanceClient::new(channel)
+        .hash_kv(pb::HashKvRequest { revision: 0 })
+        .await?
+        .into_inner())
+}
+
+#[tokio::test]
+#[ignore = "needs seaweedfs"]
+async fn a_hundred_revisions_restore_to_their_hashes_despite_killed_leaders_and_a_failing_bucket() {
+    let (shell, fault, ports) =
+        (Shell::new(), Arc::new(AtomicU8::new(WORKS)), [(); 3].map(|()| free_ports()));
+    let (_s3, url) = start_bucket(&shell, Arc::clone(&fault)).await;
+    let flags = format!("--backup-url={url} --backup-snapshot-interval=4s");
+    let mut members = join_all((0..3).map(|at| shell.member(&ports, at, &flags))).await;
+    shell.until(&format!("backup list {url}"), "TIMELINE").await;
+    let channels = join_all(members.iter().map(Process::channel)).await;
+    let (mut random, mut hashes, rounds) = (StdRng::seed_from_u64(1), Vec::new(), Cell::new(0));
+    let load = async {
+        loop {
+            let (channel, key) = (
+                channels.choose(&mut random).unwrap().clone(),
+                format!("acknowledged/{}/", hashes.len()),
+            );
+            hashes.extend(change_and_hash(channel, &mut random, key).await);
+            rounds.set(hashes.len());
+            programs::pause::pause(Duration::from_millis(30)).await;
+        }
+    };
+    let write_more = async || {
+        let before = rounds.get();
+        wait_until("writes", async || rounds.get() > before + 20).await;
+    };
+    let wait_for_archive = async |member: &Process| {
+        let revision = member
+            .kv()
+            .await
+            .range(pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() })
+            .await;
+        let revision = revision.unwrap().into_inner().header.unwrap().revision;
+        shell
+            .until(
+                &format!("backup restore {url} --revision={revision} --output={}", now()),
+                "found revision",
+            )
+            .await;
+    };
+    let faults = async {
+        for next in [WORKS, LOSES_REQUESTS, LOSES_RESPONSES] {
+            fault.store(next, Ordering::Relaxed);
+            write_more().await;
+            let at = leader(&members).await;
+            members[at].kill().await;
+            write_more().await;
+            fault.store(WORKS, Ordering::Relaxed);
+            wait_for_archive(&members[(at + 1) % 3]).await;
+            members[at] = shell.member(&ports, at, &flags).await;
+        }
+    };
+    tokio::select! { () = load => {}, () = faults => {} }
+    members[0].put("last", "").await;
+    wait_for_archive(&members[0]).await;
+    drop(members);
+    check_restores(&shell, &url, &hashes, random).await;
+}
+
+async fn check_restores(
+    shell: &Shell,
+    url: &str,
+    hashes: &[pb::HashKvResponse],
+    mut random: StdRng,
+) {
+    assert_eq!(
+        shell.ok(&format!("backup list --verify {url}")).await.lines().count(),
+        2,
+        "one range without a gap"
+    );
+
+    for live in hashes.choose_multiple(&mut random, 100) {
+        let revision = live.hash_revision;
+        shell
+            .ok(&format!(
+                "backup restore {url} --revision={revision} --keep-revision --data-dir=r{revision}"
+            ))
+            .await;
+        let restored = shell.ok(&format!("util hashkv r{revision}")).await;
+        assert_eq!(
+            restored.trim(),
+            format!("{}, {revision}, {}", live.hash, live.compact_revision)
+        );
+    }
+    shell.ok(&format!("backup restore {url} --data-dir=latest")).await;
+    let keys = shell.ok("util dump state --data-dir=latest").await;
+    assert!(
+        hashes.len() > 100
+            && (0..hashes.len()).all(|at| keys.contains(&format!("acknowledged/{at}/")))
+    );
+}
+
+#[tokio::test]
+async fn a_bucket_that_hangs_delays_no_write_and_is_reported() {
+    let (shell, ports, silent) =
+        (Shell::new(), [free_ports()], TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let flags = format!(
+        "--backup-url=s3://b?endpoint=http://{} --backup-buffer-bytes=1048576",
+        silent.local_addr().unwrap()
+    );
+    let mut member = shell.member(&ports, 0, &flags).await;
+    for _ in 0..20 {
+        member.put("large", &"x".repeat(500_000)).await;
+    }
+    shell
+        .until(
+            &format!("ctl --endpoints=127.0.0.1:{} doctor", ports[0]),
+            "the shared archive of n0 lacks the last",
+        )
+        .await;
+    assert!(member.stop(rustix::process::Signal::TERM).await.0.success());
+}

@@ -1,0 +1,43 @@
+//! Tests the archives of `engram cluster`.
+
+use super::*;
+use crate::cluster::rig::{TestServer, start_cluster};
+
+#[tokio::test]
+async fn each_server_has_a_complete_archive_without_the_keys() {
+    let (shell, [first, second]) = (Shell::new(), start_cluster("--store-only").await);
+    let archive = second.folder().join("archive").display().to_string();
+    shell.until(&format!("backup list {archive}"), "TIMELINE").await;
+    first.ctl("put a 1").await;
+    let then = now();
+    first.ctl("put a 2").await;
+    let restore = format!("restore {archive} --at={then}");
+    wait_until("the upload", async || {
+        !second.ok(&format!("{restore} --dry-run")).await.contains("is missing")
+    })
+    .await;
+    let other = TestServer::new("other");
+    other.fails(&format!("{restore} --yes {}", other.flags()), "lacks the cluster's keys").await;
+    second.ok(&format!("{restore} --yes")).await;
+    assert_eq!(second.ctl("get a --print-value-only").await.trim(), "1");
+}
+
+#[tokio::test]
+async fn a_joined_server_continues_the_backup_with_rotated_keys() {
+    let shell = Shell::new();
+    let (key, folder) = (shell.ok("backup keygen key").await, shell.0.path().display());
+    let [mut first, mut second] = start_cluster(&format!(
+        "--store-only --backup-url={folder}/archive --backup-public-key={key}"
+    ))
+    .await;
+    wait_until("the removal", async || second.run("remove s1 --yes").await.0 == 0).await;
+    first.wait_for_exit().await;
+    second.ok("rotate ca --yes").await;
+    second.ctl("put a 1").await;
+    second.stop().await;
+    let mut new = TestServer::new("new");
+    new.start(&format!("restore {folder}/archive --key-file={folder}/key --yes {}", new.flags()))
+        .await;
+    assert_eq!(new.ctl("get a --print-value-only").await.trim(), "1");
+    assert!(new.read("cluster/keyring.json") == second.read("cluster/keyring.json"));
+}

@@ -1,0 +1,175 @@
+//! Finds a deletion in the archive, and the objects that it took along.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use api_base::status::{Reason, Status};
+use api_base::tables::read::{items, text};
+use archive::{Journal, KeyVersion, Target, format_time};
+use registry::object;
+
+use super::super::PastReader;
+use super::super::keys::ObjectKey;
+use super::{UndeleteRequest, kinds};
+
+const OBJECTS_MAX: usize = 50_000;
+
+pub(super) struct Deletion {
+    key: String,
+    /// The change that deleted the object, or marked it for deletion.
+    pub(super) start: KeyVersion,
+    at_ms: Option<i64>,
+}
+
+/// An object that existed before the deletion, and was deleted since.
+struct Candidate<'a> {
+    key: ObjectKey<'a>,
+    version: &'a KeyVersion,
+    uid: String,
+    owners: Vec<String>,
+}
+
+impl PastReader<'_> {
+    /// Finds the last deletion of the object, or the first one after the requested time.
+    pub(super) async fn find_deletion(
+        &self,
+        request: &UndeleteRequest,
+    ) -> Result<Deletion, Status> {
+        let named = self.check_named(&request.object).await?;
+        named.ok_or_else(|| Status::bad_request("name a resource type and an object"))?;
+        let (object, since_ms) =
+            (request.object.clone(), request.at_ms.unwrap_or(request.since_ms));
+        let journal = self.scan(since_ms, Target::Latest, move |key| object.matches(key)).await?;
+        let not_found = || {
+            let text = format!(
+                "the archive has no deletion of this object that began after {}",
+                format_time(since_ms)
+            );
+            Status::plain(404, Reason::NotFound, text)
+        };
+        let [(key, versions)] = self.list(&journal)[..] else { return Err(not_found()) };
+        self.check_readable(&key).await.map_err(|_| not_found())?;
+        if object::is_deleting(&self.decode(&journal, &key, &versions[versions.len() - 1]).await?) {
+            return Err(Status::plain(
+                409,
+                Reason::Conflict,
+                "the object is still being deleted: wait until it is gone",
+            ));
+        }
+        let mut ends = (0..versions.len()).filter(|at| versions[*at].is_deletion());
+        let end = if request.at_ms.is_some() { ends.next() } else { ends.next_back() };
+        for start in (1..=end.ok_or_else(not_found)?).rev() {
+            if !object::is_deleting(&self.decode(&journal, &key, &versions[start - 1]).await?) {
+                return Ok(Deletion {
+                    key: key.key.to_owned(),
+                    start: versions[start].clone(),
+                    at_ms: request.at_ms,
+                });
+            }
+        }
+        Err(not_found())
+    }
+
+    /// Collects the versions of all objects that a deletion can have taken along.
+    pub(super) async fn scan_related(&self, deletion: &Deletion) -> Result<Journal, Status> {
+        let target = self.layout.parse(&deletion.key).expect("the key was parsed before");
+        let (scope, own) = (target.scope().to_owned(), deletion.key.clone());
+        let wants = move |it: &ObjectKey<'_>| {
+            it.key == own
+                || (!it.is_transient()
+                    && (scope.is_empty() || ["", &scope].contains(&it.namespace)))
+        };
+        self.scan(deletion.at_ms.unwrap_or(deletion.start.time_ms - 1), Target::Latest, wants).await
+    }
+
+    /// Returns the version to restore of each object, in the order of their creation.
+    pub(super) async fn list_deleted<'a>(
+        &'a self,
+        journal: &'a Journal,
+        deletion: &Deletion,
+    ) -> Result<Vec<(ObjectKey<'a>, &'a KeyVersion)>, Status> {
+        let target = self.layout.parse(&deletion.key).expect("the key was parsed before");
+        let mut candidates = Vec::new();
+        for (key, versions) in self.list(journal) {
+            candidates.extend(self.find_candidate(journal, key, versions, deletion).await);
+        }
+        let chosen = order_with_dependents(&candidates, |it| {
+            it.key == target.key
+                || (target.is("namespaces") && it.namespace == target.name)
+                || (target.is("customresourcedefinitions") && it.resource() == target.name)
+        });
+        match chosen.len() {
+            0 => Err(Status::plain(404, Reason::NotFound, "the object did not exist at that time")),
+            1..=OBJECTS_MAX => Ok(chosen.into_iter().map(|it| (it.key, it.version)).collect()),
+            _ => Err(Status::bad_request(format!(
+                "the deletion took more than {OBJECTS_MAX} objects along"
+            ))),
+        }
+    }
+
+    async fn find_candidate<'a>(
+        &self,
+        journal: &Journal,
+        key: ObjectKey<'a>,
+        versions: &'a [KeyVersion],
+        deletion: &Deletion,
+    ) -> Option<Candidate<'a>> {
+        let start = (deletion.start.time_ms, deletion.start.revision);
+        let is_earlier = |it: &&KeyVersion| {
+            it.is_initial || (deletion.at_ms.is_none() && (it.time_ms, it.revision) < start)
+        };
+        let life = &versions[versions.iter().take_while(is_earlier).count().checked_sub(1)?..];
+        let (version, last) =
+            (&life[0], life[..life.iter().position(KeyVersion::is_deletion)?].last()?);
+        // An unreadable object stays a candidate, so that its failure is reported.
+        if object::is_deleting(&self.decode(journal, &key, version).await.unwrap_or_default()) {
+            return None;
+        }
+        // An object that was orphaned first was not taken along by its owner.
+        let last = self.decode(journal, &key, last).await.unwrap_or_default();
+        let owners =
+            items(&last, "metadata.ownerReferences").iter().map(|it| text(it, "uid").to_owned());
+        Some(Candidate {
+            key,
+            version,
+            uid: object::text(&last, "uid").to_owned(),
+            owners: owners.collect(),
+        })
+    }
+}
+
+/// Returns the selected candidates and their dependents, with owners first.
+fn order_with_dependents<'a, 'k>(
+    all: &'a [Candidate<'k>],
+    is_selected: impl Fn(&ObjectKey<'_>) -> bool,
+) -> Vec<&'a Candidate<'k>> {
+    let mut dependents = HashMap::<&str, Vec<usize>>::new();
+    for (at, candidate) in all.iter().enumerate() {
+        candidate.owners.iter().for_each(|owner| dependents.entry(owner).or_default().push(at));
+    }
+    let dependents_of = |at: usize| dependents.get(&*all[at].uid).into_iter().flatten().copied();
+    // The number of each chosen object's owners that are chosen too, and not in the order yet.
+    let mut waiting = BTreeMap::from_iter(
+        (0..all.len()).filter(|at| is_selected(&all[*at].key)).map(|at| (at, 0)),
+    );
+    let mut unvisited = Vec::from_iter(waiting.keys().copied());
+    while let Some(owner) = unvisited.pop() {
+        for at in dependents_of(owner) {
+            unvisited.extend((!waiting.contains_key(&at)).then_some(at));
+            *waiting.entry(at).or_default() += 1;
+        }
+    }
+    let rank = |at: usize, owners: i32| (owners > 0, kinds::rank(&all[at].key), at);
+    let mut queue = BTreeSet::from_iter(waiting.iter().map(|(at, owners)| rank(*at, *owners)));
+    let mut order = Vec::new();
+    while let Some((.., owner)) = queue.pop_first() {
+        order.push(&all[owner]);
+        for at in dependents_of(owner) {
+            let owners = waiting.entry(at).or_default();
+            if queue.remove(&rank(at, *owners)) {
+                *owners -= 1;
+                queue.insert(rank(at, *owners));
+            }
+        }
+    }
+    order
+}

@@ -1,0 +1,63 @@
+//! Describes how a command has changed leases, users, roles and the compacted revision.
+//!
+//! The description is derived from the written rows, so a new command cannot omit it.
+
+use prost::Message;
+use proto::archive::effect::Kind;
+use proto::archive::{AuthStatus, Lease};
+
+use super::EntryApplier;
+use crate::engine::{Operation, Space};
+use crate::format::layout::{AuthRow, read_auth_name, read_lease_name};
+
+/// The state before a command.
+pub(super) struct CommandStart {
+    operations: usize,
+    compacted: i64,
+    auth: AuthStatus,
+}
+
+impl EntryApplier {
+    pub(super) fn mark_start(&self) -> CommandStart {
+        let auth =
+            AuthStatus { enabled: self.root.auth.enabled, revision: self.root.auth.revision };
+        CommandStart { operations: self.batch.len(), compacted: self.root.compacted, auth }
+    }
+
+    /// Returns the effects since `start`, other than those on keys.
+    pub(super) fn effects_since(&self, start: &CommandStart) -> impl Iterator<Item = Kind> {
+        let CommandStart { compacted, auth, .. } = self.mark_start();
+        let rows = self.batch.operations()[start.operations..].iter();
+        rows.filter_map(|operation| self.describe(operation))
+            .chain((auth != start.auth).then_some(Kind::Auth(auth)))
+            .chain((compacted != start.compacted).then_some(Kind::CompactedRevision(compacted)))
+    }
+
+    fn describe(&self, operation: &Operation) -> Option<Kind> {
+        const VALID: &str = "the row has just been encoded";
+        let (space, name, row) = match operation {
+            Operation::Put { space, key, value } => (space, key, Some(&value[..])),
+            Operation::Delete { space, key } => (space, key, None),
+            Operation::DeleteRange { .. } => return None,
+        };
+        Some(match space {
+            Space::Leases => {
+                let id = read_lease_name(name).expect(VALID);
+                self.root.leases.get(id).map_or(Kind::RevokedLease(id.0), |it| {
+                    Kind::Lease(Lease {
+                        id: id.0,
+                        ttl_s: it.granted_ttl_s,
+                        remaining_ttl_s: it.remaining_ttl_s,
+                    })
+                })
+            }
+            Space::Auth => match (read_auth_name(name).expect(VALID), row) {
+                ((AuthRow::User, _), Some(row)) => Kind::User(Message::decode(row).expect(VALID)),
+                ((AuthRow::Role, _), Some(row)) => Kind::Role(Message::decode(row).expect(VALID)),
+                ((AuthRow::User, name), None) => Kind::DeletedUser(name.to_owned()),
+                ((AuthRow::Role, name), None) => Kind::DeletedRole(name.to_owned()),
+            },
+            _ => return None,
+        })
+    }
+}
