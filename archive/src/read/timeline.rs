@@ -160,6 +160,26 @@ impl Timeline {
         &self.changes[after.saturating_sub(1)..]
     }
 
+    /// Like [`Self::choose`], but rejects a latest state from a store that began with less data
+    /// than the archive had, unless its timeline is named.
+    pub fn choose_to_restore<'a>(
+        all: &'a [Self],
+        name: Option<&str>,
+        target: Target,
+    ) -> Result<&'a Self> {
+        let best = Self::choose(all, name, target)?;
+        let first = best.start().unwrap_or(best.end).revision;
+        let ahead = all.iter().rfind(|it| it.name != best.name && it.end.revision > first);
+        match ahead.filter(|_| name.is_none() && target == Target::Latest) {
+            None => Ok(best),
+            Some(ahead) => Err(ArchiveError::Invalid(format!(
+                "the newest timeline, {}, begins at revision {first}, but {} reaches revision {}, \
+                 so the store may have started with empty or old data: choose one with --timeline",
+                best.name, ahead.name, ahead.end.revision
+            ))),
+        }
+    }
+
     /// Chooses the timeline that has a target. *Errors*: none has it, or two clusters do.
     pub fn choose<'a>(all: &'a [Self], name: Option<&str>, target: Target) -> Result<&'a Self> {
         let reject = |text| Err(ArchiveError::Invalid(text));

@@ -103,7 +103,8 @@ impl Uploader<'_> {
             None => {
                 let (timeline, end) = (format::new_timeline_name(), buffer.end());
                 tracing::info!(archive = %settings.url, timeline, "beginning a new timeline");
-                (timeline, TimelineHead { end: Some(end), ..TimelineHead::default() })
+                let (began_ms, first_revision, end) = (now_ms(), end.revision, Some(end));
+                (timeline, TimelineHead { end, began_ms, first_revision, ..Default::default() })
             }
         };
         let (began, mut state) = (Instant::now(), self.writer.state.lock());

@@ -1,9 +1,9 @@
 //! Deletes the files that the retention and the size limit no longer allow.
 //!
 //! Invariants: the writer's newest snapshot and all changes after it stay. Another timeline is
-//! deleted only if it ended before the oldest snapshot that stays, so the archive of a lost cluster
-//! outlives the start of an empty one by the whole retention. Files with other names are never
-//! touched.
+//! deleted only if it ended before the writer's began. If it is ahead of that beginning, as the
+//! archive of a lost cluster is after an empty start, it stays for the whole retention, even above
+//! the size limit. Files with other names are never touched.
 
 use super::ArchiveSettings;
 use crate::bucket::Bucket;
@@ -27,14 +27,15 @@ pub(super) fn prune(bucket: &Bucket, own: &str, settings: &ArchiveSettings) -> R
     else {
         return Ok(total);
     };
+    let cutoff_ms =
+        now_ms().saturating_sub(settings.retention.as_millis().try_into().unwrap_or(i64::MAX));
     let is_predecessor = |it: &&Timeline| {
         it.name != own.name
             && it.head.owner == own.head.owner
-            && it.complete_until_ms() < own.snapshots[0].position.time_ms
+            && it.complete_until_ms() <= own.head.began_ms
+            && (it.end.revision <= own.head.first_revision || own.head.began_ms <= cutoff_ms)
     };
     let line = Vec::from_iter(all.iter().filter(is_predecessor).chain([own]));
-    let cutoff_ms =
-        now_ms().saturating_sub(settings.retention.as_millis().try_into().unwrap_or(i64::MAX));
     // The limit leaves space for the next snapshot, and for the changes until the next pruning.
     let bytes_max =
         settings.bytes_max.map_or(u64::MAX, |max| (max - max / 8).saturating_sub(newest.bytes));
@@ -54,6 +55,7 @@ pub(super) fn prune(bucket: &Bucket, own: &str, settings: &ArchiveSettings) -> R
     }
     let Some((at, snapshot)) = oldest else { return Ok(total) };
     for timeline in &line[..at] {
+        tracing::info!(archive = %settings.url, timeline = timeline.name, "pruning a timeline");
         delete(bucket, &timeline.snapshots, &timeline.changes)?;
         bucket.delete([KEYS, HEAD].map(|file| format!("{}/{file}", timeline.name)).into())?;
     }

@@ -128,7 +128,11 @@ pub(crate) fn open(folder: &Path, keys: PrivateKeys) -> Archive {
 pub(crate) fn restore(archive: &Archive, timeline: Option<&str>, target: Target) -> String {
     let read = || -> Result<String> {
         let (all, mut last) = (archive.timelines()?, Vec::new());
-        let state = archive.fetch(Timeline::choose(&all, timeline, target)?, target, &|_, _| ())?;
+        let state = archive.fetch(
+            Timeline::choose_to_restore(&all, timeline, target)?,
+            target,
+            &|_, _| (),
+        )?;
         state.read(&mut |_, row| -> Result<()> {
             last = row.to_vec();
             Ok(())

@@ -88,3 +88,44 @@ fn a_rehearsal_needs_no_private_key_and_a_failed_one_causes_a_new_snapshot() {
     wait_until(|| !archiver.status().head.rehearsal_failed);
     assert_eq!(restore(&open(folder.path(), key), None, Target::Latest), "a");
 }
+
+#[test]
+fn an_empty_start_neither_prunes_nor_hides_the_archive_of_a_lost_store() {
+    let folder = tempfile::tempdir().unwrap();
+    let [lost, empty] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+    let archiver = lost.start(settings(folder.path()));
+    (0..5).for_each(|_| _ = lost.archive(&archiver, b"precious"));
+    wait_until(|| archiver.stop());
+    let archive = open(folder.path(), PrivateKeys::default());
+    let old = archive.timelines().unwrap().remove(0);
+    let archiver = empty.start(ArchiveSettings { bytes_max: Some(1), ..settings(folder.path()) });
+    assert!(restore(&archive, None, Target::Latest).contains("choose one with --timeline"));
+    wait_for_pruning(&archive, &empty, &archiver, &old);
+    assert_eq!(restore(&archive, Some(&old.name), Target::Latest), "precious");
+}
+
+#[test]
+fn pruning_leaves_a_timeline_that_ran_at_the_same_time() {
+    let folder = tempfile::tempdir().unwrap();
+    let [other, own] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+    let others = other.start(settings(folder.path()));
+    other.archive(&others, b"a");
+    let archive = open(folder.path(), PrivateKeys::default());
+    let timeline = archive.timelines().unwrap().remove(0);
+    let retention = Duration::from_secs(1);
+    let archiver = own.start(ArchiveSettings { retention, ..settings(folder.path()) });
+    other.archive(&others, b"precious");
+    wait_until(|| others.stop());
+    (0..2).for_each(|_| wait_for_pruning(&archive, &own, &archiver, &timeline));
+    assert_eq!(restore(&archive, Some(&timeline.name), Target::Latest), "precious");
+}
+
+/// Writes until the current revision has been pruned from the timeline that is not `other`.
+fn wait_for_pruning(archive: &Archive, store: &OneKeyStore, archiver: &Archiver, other: &Timeline) {
+    let target = Target::Revision(store.archive(archiver, b"old").revision);
+    let own = archive.timelines().unwrap().into_iter().find(|it| it.name != other.name).unwrap();
+    wait_until(|| {
+        store.archive(archiver, b"new");
+        restore(archive, Some(&own.name), target).contains("before the first point")
+    });
+}

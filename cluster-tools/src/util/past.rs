@@ -12,6 +12,7 @@ use store::{CompactProgress, Import, ImportedHead, LogId, StorageError, Store};
 use super::StateOpeners;
 use super::restore::{
     RestoreIdentity, create_member, damaged_error, import_leases_alarms_and_auth, imported_head,
+    marker_name,
 };
 use crate::ToolError;
 
@@ -57,9 +58,14 @@ impl PastRestore<'_> {
 
     /// Writes a snapshot in etcd's format. *Durability*: its content is durable on return.
     pub fn write_snapshot(&self, file: &File) -> Result<(), ToolError> {
-        let layout = SnapshotLayout::measure(|add| self.read(add, &progress_bar("measuring")))?;
+        let read = |add: AddRow<'_, ToolError>, label| {
+            let contents = self.read(add, &progress_bar(label))?;
+            // Compat: etcdutl adds `--bump-revision` to the revision of the last row.
+            self.revision.map_or(Ok(()), |it| add(&marker_name(it), b"")).map(|()| contents)
+        };
+        let layout = SnapshotLayout::measure(|add| read(add, "measuring"))?;
         let mut output = BufWriter::with_capacity(1 << 20, file);
-        let checksum = layout.write(&mut output, |add| self.read(add, &progress_bar("writing")))?;
+        let checksum = layout.write(&mut output, |add| read(add, "writing"))?;
         output.write_all(&checksum)?;
         Ok(output.flush().and_then(|()| file.sync_all())?)
     }

@@ -197,14 +197,16 @@ pub(super) fn import_database(
         let bumped = bumped.ok_or_else(|| {
             ToolError::Usage("--bump-revision raises the revision above its maximum".to_owned())
         })?;
-        // Compat: write the same marker as etcdutl, byte for byte: an empty row at the bumped
-        // revision.
-        let name = [&bumped.to_be_bytes()[..], b"_", &[0; 8]].concat();
-        import.change(&name, b"").map_err(damaged_error)?;
+        import.change(&marker_name(bumped), b"").map_err(damaged_error)?;
         head.compacted = Some(Revision(bumped));
     }
     import_leases_alarms_and_auth(&mut import, &contents).map_err(damaged_error)?;
     import.finish(head).map_err(damaged_error)
+}
+
+/// Compat: etcdutl marks a raised revision with an empty row that has this name.
+pub(super) fn marker_name(revision: i64) -> Vec<u8> {
+    [&revision.to_be_bytes()[..], b"_", &[0; 8]].concat()
 }
 
 impl Bump {

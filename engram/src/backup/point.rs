@@ -51,6 +51,10 @@ impl PointFlags {
 
 pub(crate) fn read_private_keys(file: Option<&Path>) -> Result<PrivateKeys> {
     let Some(name) = file.map(Path::to_string_lossy) else { return Ok(PrivateKeys::default()) };
+    ensure!(
+        !name.contains("AGE-SECRET-KEY-"),
+        "give the name of the key's file, not the key itself"
+    );
     decode_text(&ThisMachine.file(&name)?)?.parse().context(name.into_owned())
 }
 

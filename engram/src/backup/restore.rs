@@ -75,7 +75,8 @@ impl RestoreCommand {
                 (self.point.timeline.clone(), self.point.target(), revision)
             }
         };
-        let state = fetch(&archive, Timeline::choose(&all, name.as_deref(), target)?, target)?;
+        let state =
+            fetch(&archive, Timeline::choose_to_restore(&all, name.as_deref(), target)?, target)?;
         let (Position { index, revision: old, time_ms, .. }, timeline) =
             (state.position, &state.timeline);
         help::print_stdout(&format!(

@@ -137,7 +137,7 @@ async fn every_call_of_the_admin_service_needs_the_root_role() {
         client.repair_reset(admin::RepairResetRequest {}).await.err(),
         set_limit(user(&node, "app"), ["other", ""], block()).await.err(),
     ];
-    assert_eq!(errors.map(|error| Some(error?.code())), [Some(Code::PermissionDenied); 7]);
+    assert_eq!(errors.map(|error| Some(error?.code())), [Some(Code::PermissionDenied); 8]);
 }
 
 #[tokio::test]

@@ -373,7 +373,7 @@ mod tests {
     fn outcome(root: &Root, header: CommandHeader) -> Outcome {
         let batch = Batch { state_machine_version: 1, commands: vec![put(Some(header))] };
         let mut applying = EntryApplier::new(root.clone(), FIRST, ResponseMode::Materialise);
-        applying.apply_batch(&batch).expect("memory works").remove(0)
+        applying.apply_batch(&batch).expect("memory works").0.remove(0)
     }
 
     #[test]

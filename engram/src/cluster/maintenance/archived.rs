@@ -38,7 +38,7 @@ pub(super) fn fetch_cluster(
 ) -> Result<(Manifest, PastState)> {
     let archive = open_archive(url, point.key_file.as_deref(), &folder.0)?;
     let all = archive.timelines()?;
-    let timeline = Timeline::choose(&all, point.timeline.as_deref(), point.target())?;
+    let timeline = Timeline::choose_to_restore(&all, point.timeline.as_deref(), point.target())?;
     let own = folder.read_server().and_then(|local| describe(&local)).ok();
     let mut manifest = match own.filter(|it| it.keyring.origin() == timeline.head.owner) {
         Some(own) if point.key_file.is_none() => own,

@@ -98,4 +98,11 @@ async fn the_past_needs_todays_rights_and_a_right_of_its_own() {
         shell.fails(&format!("{past} {line}"), "forbidden").await;
     }
     shell.fails(&format!("{past} undelete configmap/open --yes"), "cannot create").await;
+
+    kubectl.ok("create role get --verb=get --resource=secrets").await;
+    kubectl.ok("create rolebinding get --role=get --serviceaccount=default:ann").await;
+    ann.until(&format!("{read}/secrets/vault"), r#""kind":"Secret""#).await;
+    assert_lines(&shell.ok(&format!("{past} history secret/vault")).await, &["(hidden)"]);
+    let history = shell.ok(&format!("{past} history secrets -o json")).await;
+    assert!(!history.contains("vault"), "`get` must not grant `list`: {history}");
 }

@@ -81,6 +81,11 @@ async fn restarts_continue_the_timeline_and_rehearsals_and_etcd_find_the_live_ha
     wait_until("a rehearsal", async || !shell.ok("backup list archive").await.contains("none yet"))
         .await;
     assert_lines(&shell.ok("backup list archive").await, &[" 1 to 7 *passed"]);
+    shell.fails("backup restore archive --key-file=AGE-SECRET-KEY-1X", "not the key itself").await;
+    shell.ok("backup restore archive --output=raised").await;
+    let status = shell.ok("util snapshot status raised -w json").await;
+    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+    assert!(status["revision"].as_i64() > Some(1 << 40), "the last row is raised: {status}");
     shell.ok("backup restore archive --keep-revision --output=file").await;
     let mut hashkv =
         command(&programs::peers_with(&["etcdutl"]).join("etcdutl"), &["hashkv", "file"]);

@@ -42,7 +42,7 @@ impl PastReader<'_> {
         for (key, all) in self.list(&journal) {
             // The version from before the period is shown only for a named object.
             let skipped = usize::from(all[0].is_initial && (query.is_combined || named.is_none()));
-            if skipped == all.len() || self.check_readable(&key).await.is_err() {
+            if skipped == all.len() || self.check_shown(&key, named.as_deref()).await.is_err() {
                 continue;
             }
             let mut before = all[..skipped].last();

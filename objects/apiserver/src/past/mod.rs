@@ -178,6 +178,15 @@ impl PastReader<'_> {
         }
     }
 
+    /// Checks that a response may include an object. One that the user has not named needs `list`.
+    async fn check_shown(&self, key: &ObjectKey<'_>, named: Option<&str>) -> Result<(), Status> {
+        if named != Some(key.key) {
+            let all = ActedOn { namespace: key.namespace, name: "", ..key.acted_on() };
+            require(&self.context, "list", all).await?;
+        }
+        self.check_readable(key).await
+    }
+
     /// Checks that the user may read the past of an object.
     async fn check_readable(&self, key: &ObjectKey<'_>) -> Result<(), Status> {
         require(&self.context, "get", key.acted_on()).await?;

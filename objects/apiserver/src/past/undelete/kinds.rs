@@ -32,6 +32,15 @@ pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
     FIRST.iter().position(|plural| key.is(plural)).unwrap_or(otherwise)
 }
 
+/// Returns the note for an object whose name is taken, possibly by a controller's new object.
+pub(super) fn describe_kept(key: &ObjectKey<'_>) -> &'static str {
+    match key.built_in.map(|resource| resource.plural()) {
+        Some("persistentvolumeclaims") => "the live object is kept, and may have an EMPTY volume",
+        Some("serviceaccounts") => "the live object is kept, and may lack the former settings",
+        _ => "the live object is kept",
+    }
+}
+
 pub(super) fn find_reason_to_skip(key: &ObjectKey<'_>, value: &Value) -> Option<&'static str> {
     let has_controller =
         items(value, "metadata.ownerReferences").iter().any(|it| it["controller"] == true);

@@ -71,12 +71,13 @@ impl PastReader<'_> {
             ));
         }
         let journal = self.scan_related(&deletion).await?;
+        let named = request.object.named_key(&self.layout);
         let (restored, containers) = Default::default();
         let mut undeletion =
             Undeletion { reader: self, dry_run: request.dry_run, restored, containers };
         let (mut results, mut notes, mut is_partial) = (Vec::new(), journal.notes.clone(), false);
         for (key, version) in self.list_deleted(&journal, &deletion).await? {
-            if self.check_readable(&key).await.is_err() {
+            if self.check_shown(&key, named.as_deref()).await.is_err() {
                 is_partial = true;
                 continue;
             }
@@ -85,7 +86,7 @@ impl PastReader<'_> {
             };
             let (action, note) = match restored.await {
                 Ok(note) => (if request.dry_run { "restore" } else { "restored" }, note),
-                Err(Obstacle::Exists) => ("exists", "the live object is kept".to_owned()),
+                Err(Obstacle::Exists) => ("exists", kinds::describe_kept(&key).to_owned()),
                 Err(Obstacle::Skipped(reason)) => ("skip", reason),
                 Err(Obstacle::Failed(status)) => ("failed", status.message),
             };
