@@ -57,6 +57,7 @@ def check(stack: ExitStack, folder: str) -> int:
             "name": f"m{at}",
             "election-timeout": "5000",
             "data-dir": f"{folder}/m{at}",
+            "backup-url": f"{folder}/archive",
             "listen-client-urls": f"http://{clients[at]}",
             "advertise-client-urls": f"http://{clients[at]}",
             "peer-auto-tls": "true",
