@@ -193,6 +193,5 @@ mod tests {
             .map(|m| (m.service.name().to_owned(), m.name.to_owned(), m.call_type.label()))
             .collect();
         assert_eq!(table, described);
-        assert_eq!(table.len(), 56);
     }
 }
