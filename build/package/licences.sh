@@ -55,6 +55,9 @@ print_crate() {
 print_fallback() {
   if [ "$1" = tonic-prost ]; then
     print_text "$1 $2, from the repository that it shares with tonic" "$(crate_folder tonic)/LICENSE"
+  elif [ "$1" = cookie-factory ]; then
+    printf '\n--- %s\n\nCopyright (c) Geoffroy Couprie, Pierre Chifflier\n\n' "$1 $2, with the authors of its manifest"
+    sed -n '/^Permission is hereby/,$p' "$(crate_folder tonic)/LICENSE"
   elif [[ $3 = *Apache-2.0* && $3 != *' AND '* ]]; then
     print_text "$1 $2, used under Apache-2.0" LICENSE
   else
