@@ -88,6 +88,10 @@ get_etcd() {
   for program in etcdctl etcdutl; do go_build "$cache/peers/bin/$program" peers/etcd "go.etcd.io/etcd/$program/v3"; done
 }
 
+get_earlier_etcds() {
+  for program in etcd-3.5 etcd-3.6; do go_build "$cache/peers/bin/$program" "peers/$program" go.etcd.io/etcd/server/v3; done
+}
+
 get_kubectl() { build_kubernetes peers/kubernetes kubectl; }
 
 get_kubernetes() { build_kubernetes peers/kubernetes kube-apiserver kube-controller-manager kube-scheduler kubelet; }

@@ -201,6 +201,9 @@ catalogue! {
     CopyDiffers "E-CTL-081" 1 "the copy is incomplete or differs from the source",
         "The source compacted revisions that were not copied yet, or the final comparison found differences.",
         "Run the same command again: it copies only the differences. If the source is compacted often, stop its writers first.";
+    MoveRejected "E-CTL-082" 1 "this step of the move was not carried out",
+        "A check has failed, or one of the two clusters did not respond.",
+        "Run `engram ctl follow status`, fix the cause that the message names, and run the command again.";
 }
 
 /// Returns the catalogue entry of an error.

@@ -14,11 +14,13 @@ pub mod durable;
 mod endpoints;
 mod error;
 pub mod manual;
+mod source;
 pub mod util;
 mod wire;
 
 pub use endpoints::connect;
 pub use error::ToolError;
+pub use source::source_dialer;
 
 use std::io::Write as _;
 use std::process::ExitCode;

@@ -57,6 +57,16 @@ groups:
     for: 0m
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.instance }} reports that an automatic repair has failed"}
+  - alert: EngramSourceDiverged
+    expr: engram_follow_alarm{job=~"engram.*"} == 1
+    for: 0m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} and the cluster that it follows have diverged"}
+  - alert: EngramCopyBehind
+    expr: engram_follow_lag_seconds{job=~"engram.*"} > 60 or engram_follow_failing{job=~"engram.*"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.instance }} and the cluster that it follows are not kept equal"}
   - alert: EngramBackupBehind
     expr: engram_backup_gap_seconds{job=~"engram.*"} > 60 or engram_backup_failing{job=~"engram.*"} == 1
     for: 5m

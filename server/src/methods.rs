@@ -155,6 +155,8 @@ pub const METHODS: &[Method] = &[
     method(Service::Admin, "LimitList", Unary),
     method(Service::Admin, "LimitChange", Unary),
     method(Service::Admin, "RepairReset", Unary),
+    method(Service::Admin, "Follow", Unary),
+    method(Service::Admin, "Replay", Unary),
 ];
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ impl Root {
                 Request::Put(_)
                 | Request::DeleteRange(_)
                 | Request::Txn(_)
+                | Request::Replay(_)
                 | Request::Compaction(_)
                 | Request::LeaseGrant(_)
                 | Request::LeaseRevoke(_) => Err(EtcdError::Corrupt),
@@ -29,7 +30,7 @@ impl Root {
             };
         }
         let adds = match request {
-            Request::Put(_) | Request::LeaseGrant(_) => true,
+            Request::Put(_) | Request::LeaseGrant(_) | Request::Replay(_) => true,
             Request::Txn(txn) => contains_put(txn),
             _ => false,
         };

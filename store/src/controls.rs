@@ -1,4 +1,4 @@
-//! The client limits, the prefix quotas and the latest repair.
+//! The client limits, the prefix quotas, the latest repair and the relation to a source.
 //!
 //! Each is a row of the `Meta` space that holds its protobuf message.
 //!
@@ -9,7 +9,8 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use prost::Message;
-use proto::admin::{Client, ClientLimit, PrefixQuota, Repair};
+use proto::admin::follow_state::Phase;
+use proto::admin::{Client, ClientLimit, FollowState, PrefixQuota, Repair};
 use proto::key_range::prefix_end;
 
 use crate::engine::{Direction, Engine, Space};
@@ -18,12 +19,14 @@ use crate::error::StorageError;
 const LIMITS: &[u8] = b"limit/";
 const QUOTAS: &[u8] = b"quota/";
 pub(crate) const REPAIR_NAME: &[u8] = b"repair";
+pub(crate) const FOLLOW_NAME: &[u8] = b"follow";
 
 #[derive(Clone, Default)]
 pub(crate) struct Controls {
     pub(crate) limits: Arc<Vec<ClientLimit>>,
     pub(crate) quotas: Arc<Vec<PrefixQuota>>,
     pub(crate) repair: Option<Arc<Repair>>,
+    pub(crate) follow: Arc<FollowState>,
 }
 
 impl Controls {
@@ -32,7 +35,12 @@ impl Controls {
             limits: Arc::new(read_rows(engine, LIMITS)?),
             quotas: Arc::new(read_rows(engine, QUOTAS)?),
             repair: read_rows(engine, REPAIR_NAME)?.pop().map(Arc::new),
+            follow: Arc::new(read_rows(engine, FOLLOW_NAME)?.pop().unwrap_or_default()),
         })
+    }
+
+    pub(crate) fn is_seeding(&self) -> bool {
+        self.follow.phase() == Phase::Seeding
     }
 }
 

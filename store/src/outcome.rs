@@ -61,8 +61,12 @@ pub enum Response {
     MemberAttributes,
     /// A downgrade was started or cleared.
     Downgrade,
-    /// A limit, a quota or the record of a repair was changed.
+    /// A limit, a quota, or the record of a repair or a move was changed.
     Controls,
+    /// Revisions or leases of the source were copied.
+    Mirrored,
+    /// The history or the revision has changed in a way that no events describe.
+    Replaced,
     /// The state machine version was raised, or was already at least as high.
     StateMachineVersion,
     /// A user, a role or the authentication setting was changed, or a token was issued.
@@ -76,6 +80,8 @@ pub enum AuthEffect {
     Other,
     /// All tokens of this user are invalidated.
     UserEnded(String),
+    /// All tokens of these users are invalidated.
+    UsersEnded(Vec<String>),
     /// Authentication was disabled, which invalidates all tokens.
     Disabled,
     /// A token was issued.
@@ -93,6 +99,7 @@ impl std::fmt::Debug for AuthEffect {
         match self {
             AuthEffect::Other => f.write_str("Other"),
             AuthEffect::UserEnded(name) => write!(f, "UserEnded({name:?})"),
+            AuthEffect::UsersEnded(names) => write!(f, "UsersEnded({names:?})"),
             AuthEffect::Disabled => f.write_str("Disabled"),
             AuthEffect::Token { username, .. } => write!(f, "Token of {username:?}"),
         }
@@ -124,4 +131,11 @@ pub struct AppliedBatch {
     pub digest: Digest,
     /// The store's revision after the entry.
     pub revision: Revision,
+}
+
+impl AppliedBatch {
+    /// Returns whether the events describe only a part of the entry's changes.
+    pub fn replaces_history(&self) -> bool {
+        self.outcomes.iter().any(|outcome| matches!(outcome.result, Ok(Response::Replaced)))
+    }
 }

@@ -122,12 +122,17 @@ impl Store {
         let (outcomes, other_effects) = applying.apply_batch(batch)?;
         let events = self.commit(applying.finish())?;
         let Root { digest, revision, .. } = *self.root;
-        assert_eq!(
-            revision - before,
-            events.len() as i64,
+        let applied =
+            AppliedBatch { outcomes, events, other_effects, digest, revision: Revision(revision) };
+        assert!(
+            revision - before == applied.events.len() as i64 || applied.replaces_history(),
             "entry {log_id} must have events for each revision after {before}"
         );
-        Ok(AppliedBatch { outcomes, events, other_effects, digest, revision: Revision(revision) })
+        if self.root.controls.is_seeding() && self.root.finished == self.root.compacted {
+            // The rows of an unfinished compaction may have been discarded.
+            (self.compaction, self.hashing) = Default::default();
+        }
+        Ok(applied)
     }
 
     /// Applies an entry without commands, which changes only the applied position and the digest.

@@ -123,7 +123,8 @@ fn pruning_leaves_a_timeline_that_ran_at_the_same_time() {
 /// Writes until the current revision has been pruned from the timeline that is not `other`.
 fn wait_for_pruning(archive: &Archive, store: &OneKeyStore, archiver: &Archiver, other: &Timeline) {
     let target = Target::Revision(store.archive(archiver, b"old").revision);
-    let own = archive.timelines().unwrap().into_iter().find(|it| it.name != other.name).unwrap();
+    let own = archive.timelines().expect("a list").into_iter().find(|it| it.name != other.name);
+    let own = own.expect("a second timeline");
     wait_until(|| {
         store.archive(archiver, b"new");
         restore(archive, Some(&own.name), target).contains("before the first point")

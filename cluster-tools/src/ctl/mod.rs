@@ -1,10 +1,9 @@
 //! `engram ctl`: all commands of etcdctl with clearer output, and additional commands for
 //! operators.
 //!
-//! Invariants: apart from `limit`, `repair` and `top --by`, it uses only the public etcd API (and
-//! HTTP for metrics), so it also works with etcd;
-//! `-o simple`, `json`, `fields` and `protobuf` match etcdctl's output; an etcdctl command line has
-//! the same meaning here.
+//! Invariants: apart from `follow`, `limit`, `repair` and `top --by`, it uses only the public etcd
+//! API (and HTTP for metrics), so it also works with etcd; `-o simple`, `json`, `fields` and
+//! `protobuf` match etcdctl's output; an etcdctl command line has the same meaning here.
 //!
 //! Must not know: the server's internals.
 
@@ -17,6 +16,7 @@ mod doctor;
 mod domain;
 mod endpoint;
 mod flags;
+mod following;
 mod global;
 mod kv;
 mod lease;
@@ -52,6 +52,7 @@ use global::Global;
 pub use console::{SendToMember, ServeConsole};
 pub use doctor::examine;
 pub use domain::FindServers;
+pub(crate) use observe::ScrapedMetrics;
 pub use reference::page as reference_page;
 
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -178,6 +179,9 @@ enum CtlCommand {
     /// Copy a running etcd while it serves clients, and verify that both clusters are equal.
     #[command(after_help = "Example:\n  engram ctl migrate --from http://old:2379")]
     Migrate(migrate::Migrate),
+    /// Show the state of a cluster that follows another one, or switch their roles.
+    #[command(subcommand)]
+    Follow(following::FollowVerb),
     /// Save endpoints and certificates as named contexts.
     #[command(
         subcommand,
@@ -298,6 +302,7 @@ async fn dispatch(global: Global, verb: CtlCommand, helpers: CtlHelpers) -> Resu
         CtlCommand::Role(verb) => auth::role(global, verb).await,
         CtlCommand::Check(check) => check::run(global, check).await,
         CtlCommand::MakeMirror(mirror) => mirror::run(global, mirror).await,
+        CtlCommand::Follow(verb) => following::run(global, verb).await,
         CtlCommand::Migrate(migrate) => migrate::run(global, migrate).await,
         // These subcommands contact no server and were handled earlier.
         CtlCommand::Context(_)

@@ -44,7 +44,7 @@ pub struct RestoreIdentity {
     wal_dir: Option<PathBuf>,
 }
 
-/// Options that increase the revision during a restore.
+/// Options that increase the revision, or the time that leases have left, during a restore.
 #[derive(Debug, Args)]
 pub(super) struct Bump {
     /// How much to increase the latest revision after restore.
@@ -54,6 +54,10 @@ pub(super) struct Bump {
     /// --bump-revision > 0, disallowed otherwise).
     #[arg(long)]
     mark_compacted: bool,
+    /// Give every lease at least this much time, such as 1h, so that none expires before `ctl
+    /// migrate` runs.
+    #[arg(long, value_parser = |text: &str| go_text::duration::parse_unsigned(text).map_err(|_| "expected a duration such as 1h"))]
+    lease_grace: Option<std::time::Duration>,
 }
 
 /// Restores a snapshot to a new data directory.
@@ -185,8 +189,15 @@ pub(super) fn import_database(
     database: &CheckedDatabase,
     bump: &Bump,
 ) -> Result<store::Store, ToolError> {
-    let contents = bbolt::etcd::contents(database)?;
-    let mut newest = 0;
+    let mut contents = bbolt::etcd::contents(database)?;
+    if let Some(grace) = bump.lease_grace {
+        contents
+            .leases
+            .iter_mut()
+            .for_each(|it| it.remaining_ttl_s = it.ttl_s.max(grace.as_secs().cast_signed()));
+    }
+    // A restored or promoted store can have a revision above that of its last row.
+    let mut newest = contents.compacted().unwrap_or(0);
     bbolt::etcd::each_change(database, &mut |change: HistoryChange<'_>| {
         newest = newest.max(change.main);
         import.change(change.name, change.value).map_err(damaged_error)
@@ -211,7 +222,8 @@ pub(super) fn marker_name(revision: i64) -> Vec<u8> {
 
 impl Bump {
     /// The options that leave the revision unchanged.
-    pub(super) const NONE: Self = Self { bump_revision: 0, mark_compacted: false };
+    pub(super) const NONE: Self =
+        Self { bump_revision: 0, mark_compacted: false, lease_grace: None };
 }
 
 pub(super) fn imported_head(contents: &Contents) -> ImportedHead {

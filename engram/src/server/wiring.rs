@@ -324,6 +324,10 @@ async fn start(
     let options = budget.rocks_options();
     let log_dir = config.wal_dir.clone().unwrap_or_else(|| data_dir.log());
     let scratch = data_dir.reset_snapshots_dir()?;
+    let source = config.follow.clone();
+    let dialer =
+        cluster_tools::source_dialer(source.endpoints, source.tls_files, source.login, &scratch)
+            .context("cannot use --follow")?;
     let parts = MemberParts {
         engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
         log_files: log_files(log_dir)?,
@@ -341,6 +345,7 @@ async fn start(
         member.start_audit_log(file);
     }
     member.start_backups(server::BackupHooks { scratch, hash_restored, cluster_keys })?;
+    member.start_following(dialer);
     member.monitor_certificates(tls.clone());
     for (name, path) in [("data", Some(data_dir.state())), ("wal", config.wal_dir.clone())] {
         if let Some(path) = path {

@@ -20,6 +20,8 @@ use tokio::time::Instant;
 /// The record of all leases in a run, used to check the lease invariants.
 #[derive(Default)]
 pub(crate) struct LeaseBook {
+    /// Whether leases can end in a source, before the observed members learn of it.
+    pub(crate) has_source: bool,
     /// The highest log index whose state was checked.
     index: u64,
     /// The highest revision that was processed.
@@ -81,7 +83,8 @@ impl LeaseBook {
     /// Checks that a lease has really ended, after a member reported to a client that it is gone.
     pub(crate) fn reported_gone(&self, id: i64) -> Result<()> {
         match self.leases.get(&id) {
-            Some(noted) if noted.seen && noted.ended.is_none() => {
+            Some(noted) if self.has_source && Instant::now() >= noted.promised => Ok(()),
+            Some(noted) if (noted.seen || self.has_source) && noted.ended.is_none() => {
                 Err(anyhow!("lease {id} is live, but was reported as expired"))
             }
             _ => Ok(()),

@@ -41,6 +41,7 @@ mod findings;
 mod holders;
 mod lease_book;
 mod ledger;
+mod moves;
 mod network;
 mod observer;
 mod operator;

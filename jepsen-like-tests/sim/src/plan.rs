@@ -62,6 +62,8 @@ pub(crate) struct SimPlan {
     pub(crate) partition: Partition,
     /// Whether members lose their data and repair themselves, instead of an operator changing them.
     pub(crate) repairs: bool,
+    /// Whether the cluster follows a second one, and switches roles with it.
+    pub(crate) moves: bool,
 }
 
 impl SimPlan {
@@ -107,6 +109,7 @@ impl SimPlan {
             trial: Trial::Rest,
             partition: Partition::LeaderPortClosed,
             repairs: false,
+            moves: false,
         }
         .with_changes(dice)
         .with_alarms(dice)
@@ -172,6 +175,21 @@ impl SimPlan {
             joiners: 0,
             between_changes_ms: None,
             between_alarms_ms: None,
+            ..self
+        }
+    }
+
+    pub(crate) fn with_moves(self, dice: &mut Dice) -> Self {
+        Self {
+            moves: true,
+            members: 3,
+            joiners: 0,
+            between_changes_ms: None,
+            between_alarms_ms: None,
+            between_switches_ms: None,
+            holders: self.holders * dice.below(2),
+            chaos: self.chaos * 2,
+            trial: Trial::Rest,
             ..self
         }
     }

@@ -17,7 +17,9 @@ use crate::plan::{SimPlan, Trial};
 use crate::trace::Trace;
 use crate::watchers::Watchers;
 use crate::world::SimWorld;
-use crate::{administrator, operator, panics, partitions, repair, space_alarms, trial, verdict};
+use crate::{
+    administrator, moves, operator, panics, partitions, repair, space_alarms, trial, verdict,
+};
 
 /// The settings of a simulation run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +77,8 @@ pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> 
 
 /// The seeds that are multiples of this number test repairs.
 const REPAIR_SEEDS: u64 = 5;
+/// The other seeds that are multiples of this number test a move.
+const MOVE_SEEDS: u64 = 7;
 /// The virtual time after which a run is considered to hang.
 const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -86,6 +90,8 @@ pub fn run(settings: Settings) -> RunOutcome {
     let mut plan = SimPlan::generate(&mut world.dice("plan"));
     if settings.seed.is_multiple_of(REPAIR_SEEDS) && settings.canary.is_none() {
         plan = plan.with_repairs(&mut world.dice("repairs"));
+    } else if settings.seed.is_multiple_of(MOVE_SEEDS) && settings.canary.is_none() {
+        plan = plan.with_moves(&mut world.dice("moves of the plan"));
     }
     panics::listen();
     let runtime = Builder::new_current_thread()
@@ -146,7 +152,11 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     let alarms = space_alarms::start(cluster, plan);
     let switches = administrator::start(cluster, plan);
     let mut nemesis = Nemesis::new(cluster, plan);
-    tokio::join!(nemesis.inject_faults(), repair::damage(cluster, &victims));
+    tokio::join!(
+        nemesis.inject_faults(),
+        repair::damage(cluster, &victims),
+        moves::run(cluster, plan)
+    );
     changes.pause();
     alarms.pause();
     switches.pause();
@@ -160,6 +170,7 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     // If a client panicked, the panic hook has already recorded the panic.
     drop(clients.await);
     repair::finish(cluster, &victims).await;
+    moves::finish(cluster, plan).await;
     verdict::settle(cluster, &watchers).await;
     trial::check_leader_is_stable(cluster, plan.trial).await;
     partitions::check_majority_serves(cluster, plan.partition).await;

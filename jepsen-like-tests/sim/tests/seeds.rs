@@ -28,6 +28,15 @@ fn damaged_lost_and_diverged_members_repair_themselves_under_faults() {
 }
 
 #[test]
+fn clients_see_one_store_while_two_clusters_switch_roles_under_faults() {
+    for seed in [7, 14, 21, 28] {
+        let outcome = run(settings(seed));
+        assert!(outcome.plan.contains("moves: true") && outcome.completed > 0);
+        assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}: {}", outcome.plan);
+    }
+}
+
+#[test]
 fn different_seeds_produce_different_traces() {
     let (first, second) = (run(settings(107)), run(settings(108)));
     assert!(first_difference(&first, &second).is_some());

@@ -18,6 +18,7 @@
 //!
 //! Must not know: sockets, gRPC libraries, the store, behaviour of any kind.
 
+mod follow_phase;
 pub mod key_range;
 pub mod limits;
 pub mod metadata;

@@ -188,7 +188,12 @@ impl Applier {
         assert_eq!(applied.outcomes.len(), batch.commands.len(), "outcomes of entry {log_id}");
         // Order: store the batch, then publish it to watchers, then reply to its proposers.
         self.publisher.publish(&applied);
-        self.advance_applied(log_id, StateStep::Batch(batch, &applied));
+        if applied.replaces_history() {
+            self.compacting = true;
+            self.advance_applied(log_id, StateStep::Replaced);
+        } else {
+            self.advance_applied(log_id, StateStep::Batch(batch, &applied));
+        }
         self.counters.commands.fetch_add(batch.commands.len() as u64, Ordering::Relaxed);
         for compaction in batch.commands.iter().filter_map(as_compaction) {
             self.is_compaction_urgent = self.compacting || compaction.physical;

@@ -49,6 +49,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     let config = ServerConfig {
         data_dir: data_dir(&values, values.text("name")),
         import_etcd_data: values.switch("import-etcd-data"),
+        follow: super::FollowFlags::read(&values)?,
         backup: super::BackupSettings::read(&values)?,
         upkeep: super::UpkeepSettings::read(&values),
         audit_log_path: values.path("audit-log-path"),

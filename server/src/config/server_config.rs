@@ -23,6 +23,8 @@ pub struct ServerConfig {
     pub import_etcd_data: bool,
     /// The settings for checks, repairs and the placement of the leader.
     pub upkeep: super::UpkeepSettings,
+    /// The source that the cluster follows.
+    pub follow: super::FollowFlags,
     /// The backup archives.
     pub backup: super::BackupSettings,
     /// The file of the audit log, if there is one.

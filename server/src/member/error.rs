@@ -4,6 +4,7 @@
 //! `proto::status`; an accepted command never fails with an error that claims it was not accepted.
 //! Must not know: which request failed.
 
+use follow::FollowError;
 use proto::status::EtcdError;
 use raft::{ProposeError, ReadIndexError, TransferError};
 use store::{ApplyError, ReadError, StorageError};
@@ -23,6 +24,9 @@ pub enum ServeError {
     /// The cluster is not in the state that one of Engram's own calls needs.
     #[error("{0}")]
     Precondition(String),
+    /// The cluster's source cannot be used. A write may have taken effect.
+    #[error("{0}")]
+    Source(String),
     /// The member's storage failed; the member stops.
     #[error("storage: {0}")]
     Storage(String),
@@ -69,6 +73,25 @@ impl From<ReadError> for ServeError {
         match error.to_etcd_error() {
             Some(known) => ServeError::Etcd(known),
             None => ServeError::Storage(error.to_string()),
+        }
+    }
+}
+
+impl From<FollowError> for ServeError {
+    fn from(error: FollowError) -> Self {
+        match (error.etcd_error(), &error) {
+            (Some(known), _) => ServeError::Etcd(known),
+            (None, FollowError::Source(_)) => ServeError::Source(error.to_string()),
+            (None, _) => ServeError::Precondition(error.to_string()),
+        }
+    }
+}
+
+impl From<ServeError> for FollowError {
+    fn from(error: ServeError) -> Self {
+        match error {
+            ServeError::Etcd(known) => FollowError::Local(known),
+            other => FollowError::Rejected(other.to_string()),
         }
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod backup;
 mod certificates;
 pub(crate) mod disk_space;
 pub(crate) mod error;
+mod following;
 mod header;
 pub(crate) mod health;
 mod history;
@@ -87,6 +88,7 @@ pub struct Member {
     pub(crate) audit: audit::AuditLog,
     pub(crate) history: history::CounterHistory,
     pub(crate) reporting: reports::Reporting,
+    pub(crate) follower: follow::Follower,
     archivers: OnceLock<Vec<archive::Archiver>>,
     /// The certificates whose expiry is reported.
     pub(crate) tls: OnceLock<Tls>,

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use prost::Message as _;
+use follow::ForwardOutcome;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use proto::log::{Command, CommandHeader, command};
@@ -68,12 +68,52 @@ impl Member {
             result => result?,
         };
         self.check_space(cost_bytes(&request)).await?;
-        self.propose_as(&identity, caller.author(), request, 0).await
+        if self.follower.is_active() {
+            return Box::pin(self.propose_with_source(&identity, caller, request)).await;
+        }
+        self.propose_as(&identity, caller.author(), self.hash_password(request).await?, 0).await
+    }
+
+    /// Sends a write to the source, to this cluster or to both, as the phase of the move requires.
+    async fn propose_with_source(
+        &self,
+        identity: &CallerIdentity,
+        caller: &Caller,
+        request: command::Request,
+    ) -> Result<CommandReply, ServeError> {
+        self.check_size(&request)?;
+        self.reader.check_alarms(&request)?;
+        let hashed = self.hash_password(request.clone()).await?;
+        loop {
+            let accepted = match self.follower.forward(&request).await? {
+                ForwardOutcome::Done(response, revision) => {
+                    return Ok(CommandReply { response, revision });
+                }
+                ForwardOutcome::ToRepeat(response) => Some(response),
+                ForwardOutcome::NotSent => None,
+            };
+            match (self.propose_as(identity, caller.author(), hashed.clone(), 0).await, accepted) {
+                (Err(ServeError::Etcd(EtcdError::NotPrimary)), _) => {}
+                // The leader has copied the change already, or will do so.
+                (Err(_), Some(response)) => {
+                    return Ok(CommandReply { response, revision: self.reader.revision() });
+                }
+                (result, _) => return result,
+            }
+        }
+    }
+
+    /// Compat: counts the size of etcd's header instead of Engram's, so that the limit is exactly
+    /// etcd's.
+    fn check_size(&self, request: &command::Request) -> Result<(), EtcdError> {
+        let fits = matches!(request, command::Request::Mirror(_))
+            || request.encoded_len() + RAFT_HEADER_BYTES <= self.config.max_request_bytes;
+        if fits { Ok(()) } else { Err(EtcdError::RequestTooLarge) }
     }
 
     /// Rejects a write that would exceed the quota or fill the disk, and raises the NOSPACE alarm.
     /// All members then reject writes until an operator has freed space and cleared the alarm.
-    async fn check_space(&self, cost_bytes: u64) -> Result<(), ServeError> {
+    pub(super) async fn check_space(&self, cost_bytes: u64) -> Result<(), ServeError> {
         if cost_bytes == 0 {
             return Ok(());
         }
@@ -128,12 +168,8 @@ impl Member {
         request: command::Request,
         fence_term: u64,
     ) -> Result<CommandReply, ServeError> {
+        self.check_size(&request)?;
         let mut command = Command { header: None, request: Some(request) };
-        // Compat: count the size of etcd's header instead of Engram's, so that the size limit is
-        // exactly etcd's.
-        if command.encoded_len() + RAFT_HEADER_BYTES > self.config.max_request_bytes {
-            return Err(EtcdError::RequestTooLarge.into());
-        }
         command.header = Some(CommandHeader {
             id: 0,
             username: identity.username.as_ref().to_owned(),

@@ -32,6 +32,8 @@ pub(crate) struct MemberPublisher {
     counts: AppliedCounts,
     tokens: SimpleTokens,
     pub(super) recorder: ChangeRecorder,
+    /// Is notified after each batch.
+    pub(super) batches: channel::Sender<()>,
     /// Counts events that may have changed permissions.
     auth_changes: channel::Sender<u64>,
 }
@@ -47,6 +49,7 @@ impl MemberPublisher {
             leases: LeaseExpiry::new(clock, tuning.lease_checkpoint_interval),
             counts: AppliedCounts::new(),
             recorder: ChangeRecorder::new(&config.backup),
+            batches: channel::Sender::new(()),
             auth_changes: channel::Sender::new(0),
         }
     }
@@ -113,13 +116,19 @@ impl raft::Publisher for MemberPublisher {
     fn publish(&self, batch: &AppliedBatch) {
         self.leases.on_applied(batch);
         self.counts.record_batch(batch);
-        let changes_limits =
-            batch.outcomes.iter().any(|it| matches!(it.result, Ok(Response::Controls)));
+        let changes_limits = batch
+            .outcomes
+            .iter()
+            .any(|it| matches!(it.result, Ok(Response::Controls | Response::Replaced)));
         if self.tokens.apply_batch(batch) || changes_limits {
             self.auth_changed();
         }
         self.with_hub(|hub| hub.publish(&batch.events));
+        if batch.replaces_history() {
+            self.with_hub(|hub| hub.snapshot_installed(batch.revision));
+        }
         self.published.fetch_max(batch.revision.0, Ordering::Release);
+        self.batches.send_replace(());
     }
 
     fn advanced(&self, position: proto::archive::Position, step: raft::StateStep<'_>) {
@@ -132,6 +141,7 @@ impl raft::Publisher for MemberPublisher {
         self.tokens.invalidate_all();
         self.auth_changed();
         self.with_hub(|hub| hub.snapshot_installed(revision));
+        self.batches.send_replace(());
     }
 }
 

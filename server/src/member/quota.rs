@@ -17,6 +17,7 @@ pub(crate) fn cost_bytes(request: &command::Request) -> u64 {
         command::Request::Put(put) => put_bytes(put),
         command::Request::Txn(txn) => txn_bytes(txn),
         command::Request::LeaseGrant(_) => LEASE_BYTES,
+        command::Request::Replay(_) => request.encoded_len() as u64,
         _ => 0,
     }
 }

@@ -28,6 +28,21 @@ impl Member {
         confirmed
     }
 
+    /// Waits until a read of keys sees every acknowledged write, including those of the cluster's
+    /// source.
+    pub(crate) async fn linearize(&self) -> Result<(), ServeError> {
+        self.read_index().await?;
+        if self.follower.is_active() {
+            Box::pin(self.follower.catch_up()).await?;
+        }
+        Ok(())
+    }
+
+    /// Rejects a client's read of an incomplete copy. The member's liveness check must still pass.
+    pub(crate) fn check_readable(&self, caller: &Caller) -> Result<(), ServeError> {
+        if caller.is_member() { Ok(()) } else { Ok(self.follower.check_readable()?) }
+    }
+
     /// Authorizes and executes a range request that has already been validated.
     pub(crate) async fn range(
         &self,
@@ -36,8 +51,9 @@ impl Member {
     ) -> Result<spliced::RangeResponse, ServeError> {
         caller.update_record(|record| record.set_keys(&request.key, &request.range_end));
         if !request.serializable {
-            self.read_index().await?;
+            self.linearize().await?;
         }
+        self.check_readable(caller)?;
         // Order: authorize after the read index, so that permission changes acknowledged before
         // this read apply to it.
         let identity = self.authorize(caller, Call::Range(&request)).await?;
@@ -49,6 +65,7 @@ impl Member {
         };
         caller.update_record(|record| record.set_response_count(response.count));
         self.check_auth_revision(&identity)?;
+        self.check_readable(caller)?;
         Ok(response)
     }
 
@@ -60,8 +77,9 @@ impl Member {
     ) -> Result<spliced::TxnResponse, ServeError> {
         caller.update_record(|record| record.set_txn(&request));
         if !validate::is_serializable(&request) {
-            self.read_index().await?;
+            self.linearize().await?;
         }
+        self.check_readable(caller)?;
         let identity = self.authorize(caller, Call::Txn(&request)).await?;
         let response = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
             let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
@@ -70,6 +88,7 @@ impl Member {
             self.reader.read_txn(&request)?
         };
         self.check_auth_revision(&identity)?;
+        self.check_readable(caller)?;
         Ok(response)
     }
 

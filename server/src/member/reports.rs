@@ -123,7 +123,7 @@ impl Member {
         if let Some((id, Err(reason))) = obstacle {
             return Err(ServeError::Precondition(format!(
                 "the first limit or repair needs all members to respond, and to run release 0.3.0 \
-                 or later; member {id:x}: {reason}"
+                 or later, as does --follow; member {id:x}: {reason}"
             )));
         }
         tracing::info!(

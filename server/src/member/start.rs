@@ -90,7 +90,8 @@ impl Member {
         consensus
             .set_pending_limits(config.limits.pending_writes, config.limits.pending_write_bytes);
         let (cluster_id, member_id) = consensus.ids();
-        let member = Arc::new(Member {
+        let member = Arc::new_cyclic(|member| Member {
+            follower: super::following::new_follower(member, &config, cluster_id.0, &reader),
             ids: Ids { cluster_id: cluster_id.0, member_id: member_id.0 },
             metrics: ServerMetrics::new(reader.applied_index()),
             peers,
@@ -139,6 +140,7 @@ impl Member {
                 return Err(EtcdError::Stopped.into());
             }
             if confirmed.is_ok() {
+                self.follower.check_empty()?;
                 if self.reader.members().contains(&attributes) {
                     return Ok(());
                 }

@@ -163,7 +163,10 @@ pub(crate) async fn run_auto_compaction(member: Arc<Member>) {
     while tick(&mut ticks, &mut stopped).await {
         let (now, current) = (member.clock().now(), member.reader().revision());
         let Some(revision) = plan.due(now, current) else { continue };
-        if revision == last || !member.leadership().is_leader {
+        if revision == last
+            || !member.leadership().is_leader
+            || !member.follower.phase().is_writable()
+        {
             continue;
         }
         tracing::info!(%revision, "starting auto {mode} compaction");

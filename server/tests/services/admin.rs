@@ -135,9 +135,11 @@ async fn every_call_of_the_admin_service_needs_the_root_role() {
         client.sizes(admin::SizesRequest::default()).await.err(),
         client.limit_list(admin::LimitListRequest {}).await.err(),
         client.repair_reset(admin::RepairResetRequest {}).await.err(),
+        client.follow(admin::FollowRequest::default()).await.err(),
+        client.replay(admin::ReplayRequest::default()).await.err(),
         set_limit(user(&node, "app"), ["other", ""], block()).await.err(),
     ];
-    assert_eq!(errors.map(|error| Some(error?.code())), [Some(Code::PermissionDenied); 8]);
+    assert_eq!(errors.map(|error| Some(error?.code())), [Some(Code::PermissionDenied); 10]);
 }
 
 #[tokio::test]

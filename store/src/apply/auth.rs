@@ -41,6 +41,8 @@ impl EntryApplier {
             | Request::Alarm(_)
             | Request::MemberAttributes(_)
             | Request::Downgrade(_)
+            | Request::Follow(_)
+            | Request::Mirror(_)
             | Request::StateMachineVersion(_) => return Ok(()),
             _ => {}
         }
@@ -263,13 +265,13 @@ impl EntryApplier {
         effect
     }
 
-    fn put_user(&mut self, user: User) {
+    pub(super) fn put_user(&mut self, user: User) {
         let name = String::from_utf8_lossy(&user.name).into_owned();
         self.write_row(Space::Auth, &user_name(name.as_bytes()), user.encode_to_vec().into());
         self.root.auth.set_user(&name, user);
     }
 
-    fn put_role(&mut self, name: &str, role: Role) {
+    pub(super) fn put_role(&mut self, name: &str, role: Role) {
         self.write_row(Space::Auth, &role_name(name.as_bytes()), role.encode_to_vec().into());
         self.root.auth.set_role(name, role);
     }

@@ -128,6 +128,14 @@ impl EntryApplier {
         Ok(())
     }
 
+    /// Resets the usage of all quotas, because all keys are discarded.
+    pub(super) fn clear_quota_usage(&mut self) {
+        Arc::make_mut(&mut self.root.controls.quotas).iter_mut().for_each(|it| it.used_bytes = 0);
+        for quota in Arc::clone(&self.root.controls.quotas).iter() {
+            self.write_row(Space::Meta, &quota_name(&quota.prefix), quota.encode_to_vec().into());
+        }
+    }
+
     fn live_bytes(&self, key: &[u8]) -> Applied<u64> {
         let view = self.view();
         Ok(view.state(key).map_or(Ok(0), |state| view.content_bytes(state.modified))?)

@@ -73,7 +73,7 @@ impl EntryApplier {
         Ok(Response::LeaseCheckpoint)
     }
 
-    fn set_lease(&mut self, id: LeaseId, record: LeaseRecord) {
+    pub(super) fn set_lease(&mut self, id: LeaseId, record: LeaseRecord) {
         self.root.leases.set(id, record);
         self.write_row(Space::Leases, &lease_name(id), codec::encode(&record));
     }

@@ -12,6 +12,7 @@ mod delete;
 mod effects;
 mod lease;
 mod maintenance;
+mod mirror;
 mod put;
 mod txn;
 
@@ -196,6 +197,7 @@ impl EntryApplier {
             return Err(EtcdError::NotLeader);
         }
         self.root.check_alarms(request)?;
+        self.check_phase(request)?;
         self.permit(header, request)
     }
 
@@ -220,6 +222,9 @@ impl EntryApplier {
             Request::Downgrade(downgrade) => self.downgrade(downgrade),
             Request::LimitChange(change) => self.change_limit(change),
             Request::Repair(repair) => self.record_repair(repair),
+            Request::Follow(state) => self.record_follow_state(state),
+            Request::Mirror(mirror) => self.mirror(mirror),
+            Request::Replay(replay) => self.replay(&replay.events),
             Request::AuthEnable(_)
             | Request::AuthDisable(_)
             | Request::Authenticate(_)

@@ -119,6 +119,9 @@ pub(crate) fn with_export<T, E: From<StorageError>>(
 ) -> Result<T, E> {
     for _ in 0..READ_ATTEMPTS_MAX {
         let root = published.load_full();
+        if root.controls.is_seeding() {
+            return Err(StorageError::Engine("the copy of the source is incomplete".into()).into());
+        }
         let rows = root.engine.snapshot();
         // Order: rows are removed only after a root with their compacted revision is published.
         if published.load().compacted <= root.compacted {

@@ -16,7 +16,8 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use proto::admin::{ClientLimit, PrefixQuota, Repair};
+use proto::admin::follow_state::Phase;
+use proto::admin::{ClientLimit, FollowState, PrefixQuota, Repair};
 use proto::archive::Position;
 use proto::etcdserverpb::{AlarmMember, RangeRequest, TxnRequest};
 use proto::log::{MemberAttributes, command};
@@ -290,6 +291,16 @@ impl Reader {
         self.published.load().controls.repair.as_deref().cloned()
     }
 
+    /// Returns the cluster's relation to its source.
+    pub fn follow_state(&self) -> FollowState {
+        (*self.published.load().controls.follow).clone()
+    }
+
+    /// Returns the phase of [`Reader::follow_state`], without copying anything.
+    pub fn follow_phase(&self) -> Phase {
+        self.published.load().controls.follow.phase()
+    }
+
     /// Returns whether the member has been removed from the cluster.
     pub fn is_removed(&self, member: MemberId) -> bool {
         self.published.load().removed.contains(&member)
@@ -420,8 +431,10 @@ impl Reader {
     }
 
     fn check_not_compacted(&self, revision: i64) -> Result<(), ReadError> {
-        let compacted = self.published.load().compacted;
-        match revision < compacted {
+        let root = self.published.load();
+        let compacted = root.compacted;
+        // The changes of the compacted revision itself may not have been copied yet.
+        match revision < compacted + i64::from(root.controls.is_seeding()) {
             true => Err(ReadError::Compacted { compact_revision: Revision(compacted) }),
             false => Ok(()),
         }

@@ -64,6 +64,16 @@ pub(crate) const SUITES: &[Suite] = &[
     store("history checkers", 5, "histories --rounds 12")
         .needs("etcd, porcupine")
         .sample("histories --rounds 1"),
+    store("moves", 8, "moves --from 3.4,3.7 --rounds 6")
+        .needs("etcd, old-etcd")
+        .sample("moves --from 3.4,3.7 --rounds 1")
+        .alone(),
+    store("moves, etcd 3.5 and 3.6", 8, "moves --from 3.5,3.6 --rounds 6")
+        .needs("etcd, earlier-etcds")
+        .alone(),
+    script("moves, Kubernetes", 2, "jepsen-like-tests/moves/kubernetes.sh")
+        .needs("etcd, kubernetes")
+        .alone(),
     store("member drills", 12, "drills --drills 200").sample("drills").in_release(),
     store("leader transfers", 20, "transfers --transfers 2000").alone(),
     store("partial partitions", 5, "partitions --partitions 24").in_release_with("partitions"),

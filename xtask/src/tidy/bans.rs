@@ -24,7 +24,7 @@ pub(crate) struct Ban {
 }
 
 /// Crates whose code runs inside a simulated member.
-const SIMULATED: &[&str] = &["proto", "store", "raft", "watch", "server", "sim"];
+const SIMULATED: &[&str] = &["proto", "store", "raft", "watch", "server", "follow", "sim"];
 
 /// Every ban.
 pub(crate) const BANS: &[Ban] = &[

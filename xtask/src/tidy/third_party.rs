@@ -207,6 +207,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "tonic",
         Only(&[
+            "follow",
             "services",
             "server",
             "raft_transport",
@@ -237,6 +238,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "http",
         Only(&[
+            "follow",
             "server",
             "raft_transport",
             "api_base",
@@ -253,6 +255,7 @@ pub(crate) const THIRD_PARTY: &[(&str, CrateOwner)] = &[
     (
         "tower",
         Only(&[
+            "follow",
             "server",
             "raft_transport",
             "api_base",

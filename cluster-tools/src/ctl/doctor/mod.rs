@@ -10,6 +10,7 @@ mod backup;
 mod certificates;
 mod examination;
 mod finding;
+mod following;
 mod membership;
 mod replication;
 mod reported;
@@ -106,7 +107,11 @@ fn run_checks(examination: &Examination, now_s: i64, certificate_days: u32) -> V
         storage::check_hashes(examination),
         certificates::check(examination, now_s, certificate_days),
     ];
-    always.into_iter().chain(backup::check(examination)).collect()
+    always
+        .into_iter()
+        .chain(backup::check(examination))
+        .chain(following::check(examination))
+        .collect()
 }
 
 impl Finding {

@@ -26,7 +26,7 @@ const PAGE_KEYS: i64 = 500;
 pub(super) const OPS_MAX: usize = 100;
 /// The size of keys and values at which a transaction is full. etcd allows 1.5 MiB by default.
 /// *Units*: bytes.
-const OPS_BYTES_MAX: usize = 1 << 20;
+pub(super) const OPS_BYTES_MAX: usize = 1 << 20;
 
 impl MigrationRun {
     /// Copies all keys in the range from the source to the target.
@@ -44,7 +44,7 @@ impl MigrationRun {
             let page_end = next.as_ref().unwrap_or(&end).clone();
             self.reconcile(key, page_end, &page.kvs).await?;
             self.bar.inc(page.kvs.len() as u64);
-            self.leases.renew_when_due(&self.from, &self.to).await?;
+            self.leases.update_when_due().await?;
             if let Some(next) = &next {
                 self.reconciled_below =
                     next.clone().max(std::mem::take(&mut self.reconciled_below));
@@ -112,7 +112,7 @@ impl MigrationRun {
             {
                 continue;
             }
-            self.leases.ensure(kv.lease, &self.from, &self.to).await?;
+            self.leases.ensure(kv.lease).await?;
             batch.add(put(kv), kv.key.len() + kv.value.len());
             if batch.is_full() {
                 self.to.write(batch.take()).await?;

@@ -24,6 +24,7 @@ const RECONNECT_DELAY: Duration = Duration::from_millis(500);
 /// The capacity of the queue of watch requests. Further requests would have to wait for the server
 /// anyway.
 const REQUESTS_QUEUED_MAX: usize = 16;
+const GATHERED_EVENTS_MAX: usize = 1000;
 
 /// A watch on the source cluster that delivers each change once and reconnects when needed.
 pub(super) struct Feed {
@@ -33,6 +34,8 @@ pub(super) struct Feed {
     responses: Streaming<pb::WatchResponse>,
     /// The first revision that has not been delivered yet.
     next: i64,
+    /// A gap that follows the update that was returned last.
+    gap: Option<HistoryGap>,
 }
 
 /// The content of one watch response.
@@ -105,7 +108,14 @@ impl Feed {
         revision: i64,
     ) -> Result<Self, ToolError> {
         let (requests, responses) = start_watch(from, range, revision).await?;
-        Ok(Self { from: from.clone(), range: range.clone(), requests, responses, next: revision })
+        Ok(Self {
+            from: from.clone(),
+            range: range.clone(),
+            requests,
+            responses,
+            next: revision,
+            gap: None,
+        })
     }
 
     /// Requests a progress notification, so that the source reports its revision even if nothing
@@ -117,8 +127,30 @@ impl Feed {
         Ok(())
     }
 
-    /// Waits up to `wait` for the next watch response, and reconnects if the connection is lost.
+    /// Waits up to `wait` for a watch response, and returns it with those that directly follow it.
     pub(super) async fn next(&mut self, wait: Duration) -> Result<FeedReading, ToolError> {
+        if let Some(gap) = self.gap.take() {
+            return Ok(FeedReading::Compacted(gap));
+        }
+        let mut reading = self.next_response(wait).await?;
+        while let FeedReading::Update(update) = &mut reading
+            && update.events.len() < GATHERED_EVENTS_MAX
+            && self.gap.is_none()
+        {
+            match self.next_response(Duration::ZERO).await? {
+                FeedReading::Update(more) => {
+                    update.events.extend(more.events);
+                    update.up_to = update.up_to.max(more.up_to);
+                }
+                FeedReading::Compacted(gap) => self.gap = Some(gap),
+                FeedReading::TimedOut => break,
+            }
+        }
+        Ok(reading)
+    }
+
+    /// Reconnects if the connection is lost.
+    async fn next_response(&mut self, wait: Duration) -> Result<FeedReading, ToolError> {
         loop {
             let Ok(response) = tokio::time::timeout(wait, self.responses.message()).await else {
                 return Ok(FeedReading::TimedOut);

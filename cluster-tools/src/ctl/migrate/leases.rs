@@ -4,115 +4,83 @@
 //! after it has ended in the source. After the migration, clients renew the lease themselves by its
 //! ID.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Instant;
 
-use proto::etcdserverpb as pb;
-use tokio_stream::StreamExt as _;
-use tonic::{Code, Status};
+use follow::LeaseRenewer;
+use tokio::sync::watch;
 
 use super::POLL_INTERVAL;
 use super::side::MigrationSide;
 use crate::ToolError;
 
-/// The TTL in the target for a lease that has already ended in the source, while the deletion of
-/// its keys is still to be replayed. *Units*: seconds.
-const ORPHAN_TTL_S: i64 = 60;
-
-/// The leases that the migration keeps alive in the target, and the time of their last renewal.
-#[derive(Default)]
+/// The leases that the migration keeps alive in the target.
 pub(super) struct MigratedLeases {
-    known: BTreeSet<i64>,
-    renewed: Option<Instant>,
+    from: MigrationSide,
+    to: MigrationSide,
+    /// Whether leases without a copied key are copied too.
+    copies_all: bool,
+    known: watch::Sender<BTreeSet<i64>>,
+    compared_at: Instant,
 }
 
 impl MigratedLeases {
-    /// Tracks the leases that already exist in the target, so that none of them expires there on
-    /// its own.
-    pub(super) async fn adopt(&mut self, to: &MigrationSide) -> Result<(), ToolError> {
-        let leases = to.lease().lease_leases(pb::LeaseLeasesRequest {}).await?.into_inner();
-        self.known.extend(leases.leases.iter().map(|lease| lease.id));
-        Ok(())
+    /// Starts a task that renews the leases, however long the other steps of the migration take.
+    pub(super) fn start(from: &MigrationSide, to: &MigrationSide, copies_all: bool) -> Self {
+        let ((known, to_renew), target) = (watch::channel(BTreeSet::new()), to.clone());
+        tokio::spawn(async move {
+            let (mut renewer, link) =
+                (LeaseRenewer::default(), target.link().with_timeout(POLL_INTERVAL));
+            while to_renew.has_changed().is_ok() {
+                let ids = to_renew.borrow().clone();
+                if renewer.renew_among(&link, ids).await.is_err() {
+                    // A read gets a new token, or another endpoint.
+                    drop(target.header().await);
+                }
+                tokio::time::sleep(LeaseRenewer::INTERVAL).await;
+            }
+        });
+        Self { from: from.clone(), to: to.clone(), copies_all, known, compared_at: Instant::now() }
+    }
+
+    /// Replaces the set of the leases that are kept alive. They must exist in the target.
+    pub(super) fn adopt(&self, ids: BTreeSet<i64>) {
+        self.known.send_replace(ids);
     }
 
     /// Grants a lease in the target unless it was granted already. ID 0 means no lease.
-    pub(super) async fn ensure(
-        &mut self,
-        id: i64,
-        from: &MigrationSide,
-        to: &MigrationSide,
-    ) -> Result<(), ToolError> {
-        if id == 0 || self.known.contains(&id) {
-            return Ok(());
+    pub(super) async fn ensure(&self, id: i64) -> Result<(), ToolError> {
+        if id != 0 && !self.known.borrow().contains(&id) {
+            self.to.link().grant(id, self.from.link().lease(id, false).await?.granted_ttl).await?;
+            self.known.send_if_modified(|known| known.insert(id));
         }
-        let granted_s = time_to_live(from, id, false).await?.granted_ttl;
-        let ttl = if granted_s > 0 { granted_s } else { ORPHAN_TTL_S };
-        match to.lease().lease_grant(pb::LeaseGrantRequest { id, ttl }).await {
-            Ok(_) => {}
-            // The lease already exists, from an import or an earlier run.
-            Err(status) if status.code() == Code::FailedPrecondition => {}
-            Err(status) => return Err(status.into()),
-        }
-        self.known.insert(id);
         Ok(())
     }
 
-    /// Renews the leases unless they were renewed within the last poll interval.
-    pub(super) async fn renew_when_due(
-        &mut self,
-        from: &MigrationSide,
-        to: &MigrationSide,
-    ) -> Result<(), ToolError> {
-        match self.renewed {
-            Some(at) if at.elapsed() < POLL_INTERVAL => Ok(()),
-            _ => self.renew(from, to).await,
+    /// Does the same as [`Self::update`], once in a poll interval.
+    pub(super) async fn update_when_due(&mut self) -> Result<(), ToolError> {
+        if self.compared_at.elapsed() >= POLL_INTERVAL {
+            self.update().await?;
+            self.compared_at = Instant::now();
         }
+        Ok(())
     }
 
-    /// Renews the target's leases that are alive in the source, and revokes the leases that have
-    /// ended there.
-    async fn renew(&mut self, from: &MigrationSide, to: &MigrationSide) -> Result<(), ToolError> {
-        self.renewed = Some(Instant::now());
-        let mut liveness: BTreeMap<i64, bool> = BTreeMap::new();
-        for id in &self.known {
-            liveness.insert(*id, time_to_live(from, *id, false).await?.ttl > 0);
+    /// Grants the source's new leases, and revokes those that have ended there.
+    pub(super) async fn update(&self) -> Result<(), ToolError> {
+        let (from, to) = (self.from.link(), self.to.link());
+        // A user who may not list the leases can still look at each of them.
+        let listed = from.leases().await.unwrap_or_default();
+        for id in listed.iter().filter(|_| self.copies_all) {
+            self.ensure(*id).await?;
         }
-        let ended = liveness.iter().filter(|(_, is_alive)| !**is_alive).map(|(id, _)| *id);
-        for id in ended.collect::<Vec<_>>() {
-            // If the lease still has keys, their deletion has not been replayed yet, so the lease
-            // is revoked in a later round.
-            if time_to_live(to, id, true).await?.keys.is_empty() {
-                let _ = to.lease().lease_revoke(pb::LeaseRevokeRequest { id }).await;
-                self.known.remove(&id);
+        let unlisted = &*self.known.borrow() - &listed;
+        for id in unlisted {
+            // A lease keeps its keys until their deletion has been replayed.
+            if from.lease(id, false).await?.granted_ttl == 0 && to.revoke_unused(id).await? {
+                self.known.send_if_modified(|known| known.remove(&id));
             }
         }
-        let alive: Vec<_> = liveness.into_iter().filter(|(_, is_alive)| *is_alive).collect();
-        if alive.is_empty() {
-            return Ok(());
-        }
-        let requests = alive.into_iter().map(|(id, _)| pb::LeaseKeepAliveRequest { id });
-        let requests: Vec<_> = requests.collect();
-        Ok(to.channel().call_with_retry(async || keep_alive(to, requests.clone()).await).await?)
+        Ok(())
     }
-}
-
-async fn keep_alive(
-    to: &MigrationSide,
-    requests: Vec<pb::LeaseKeepAliveRequest>,
-) -> Result<(), Status> {
-    let requests = tokio_stream::iter(requests);
-    let mut responses = to.lease().lease_keep_alive(requests).await?.into_inner();
-    while let Some(response) = responses.next().await {
-        response?;
-    }
-    Ok(())
-}
-
-async fn time_to_live(
-    side: &MigrationSide,
-    id: i64,
-    keys: bool,
-) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-    let request = pb::LeaseTimeToLiveRequest { id, keys };
-    Ok(side.lease().lease_time_to_live(request).await?.into_inner())
 }

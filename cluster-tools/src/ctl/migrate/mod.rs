@@ -10,13 +10,13 @@
 //!
 //! There are two modes:
 //! - Exact: the target was created by `engram util import` from a snapshot of the source, so it
-//!   equals the source at an earlier revision. Every later revision is replayed as one transaction,
+//!   equals the source at an earlier revision. Every later revision is replayed under its number,
 //!   and the verification compares the HashKV of both clusters.
 //! - Copy: the target is empty. Keys, values and leases are copied, the revisions differ, and the
 //!   verification compares the contents of both clusters.
 //!
 //!
-//! Must not know: anything but the public etcd API.
+//! Must not know: how either cluster works inside.
 
 mod copy;
 mod feed;
@@ -112,11 +112,18 @@ pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolErr
         return Err(ToolError::Usage(text));
     }
     let range = side::Prefix::new(&migrate.prefix);
-    let exact = range.is_everything()
-        && target.revision > 1
-        && target_is_earlier_state_of_source(&from, &to).await?;
+    let leases = MigratedLeases::start(&from, &to, range.is_everything());
+    let mut exact = range.is_everything() && target.revision > 1;
+    if exact {
+        // Order: no lease may expire in the target during the comparison.
+        leases.adopt(to.link().leases().await?);
+        exact = target_is_earlier_state_of_source(&from, &to).await?;
+    }
+    if !exact {
+        leases.adopt(Default::default());
+    }
     let migration = MigrationRun {
-        leases: MigratedLeases::default(),
+        leases,
         bar: progress_bar(),
         applied: if exact { target.revision } else { source.revision },
         exact,
@@ -178,6 +185,7 @@ impl MigrationRun {
         };
         self.catch_up(&mut feed).await?;
         if follow {
+            self.verify_keys(&mut feed).await?;
             self.follow(&mut feed).await?;
         }
         self.verify(&mut feed).await
@@ -185,7 +193,6 @@ impl MigrationRun {
 
     async fn open_exact(&mut self) -> Result<Feed, ToolError> {
         let feed = Feed::open(&self.from, &self.range, self.applied + 1).await?;
-        self.leases.adopt(&self.to).await?;
         self.print_line(format_args!(
             "the target equals the source at revision {}: replaying all later revisions",
             self.applied
@@ -233,7 +240,7 @@ impl MigrationRun {
 
     /// Applies changes until the user presses Ctrl-C.
     async fn follow(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
-        self.print_line(format_args!("both sides are equal; following until Ctrl-C"));
+        self.print_line(format_args!("the keys on both sides are equal; following until Ctrl-C"));
         // A step must not be canceled, so Ctrl-C is checked between steps, within one poll
         // interval.
         let ctrl_c = tokio::spawn(tokio::signal::ctrl_c());
@@ -250,7 +257,7 @@ impl MigrationRun {
     /// *Cancellation*: must not be canceled, because events that were received but not applied
     /// would be lost.
     async fn step(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
-        self.leases.renew_when_due(&self.from, &self.to).await?;
+        self.leases.update_when_due().await?;
         match feed.next(POLL_INTERVAL).await? {
             FeedReading::Update(update) => self.apply_update(update).await,
             FeedReading::TimedOut => feed.request_progress().await,
@@ -263,9 +270,7 @@ impl MigrationRun {
 
     /// Applies the events of one watch response to the target.
     async fn apply_update(&mut self, update: feed::FeedUpdate) -> Result<(), ToolError> {
-        for revision in update.events.chunk_by(|one, next| revision_of(one) == revision_of(next)) {
-            replay::apply_revision(self, revision).await?;
-        }
+        self.apply_events(&update.events).await?;
         self.applied = self.applied.max(update.up_to);
         Ok(())
     }

@@ -1,10 +1,10 @@
 //! A client for the source or the target cluster, with the requests that a migration sends to
 //! either.
 
+use follow::StoreLink;
 use proto::etcdserverpb as pb;
 use proto::key_range::prefix_end;
 use services::etcdserverpb::kv_client::KvClient;
-use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Status;
 
@@ -59,19 +59,14 @@ impl MigrationSide {
         KvClient::new(self.channel()).max_decoding_message_size(usize::MAX)
     }
 
-    pub(super) fn lease(&self) -> LeaseClient<Wire> {
-        LeaseClient::new(self.channel())
+    pub(super) fn link(&self) -> StoreLink {
+        StoreLink::new(self.channel())
     }
 
     /// Returns the header of a linearizable read, which has the cluster's ID and current revision.
     pub(super) async fn header(&self) -> Result<pb::ResponseHeader, ToolError> {
-        let request = pb::RangeRequest {
-            key: vec![0].into(),
-            range_end: vec![0].into(),
-            limit: 1,
-            keys_only: true,
-            ..Default::default()
-        };
+        let request =
+            pb::RangeRequest { key: vec![0].into(), keys_only: true, ..Default::default() };
         Ok(self.kv().range(request).await?.into_inner().header.unwrap_or_default())
     }
 

@@ -25,13 +25,36 @@ pub(super) struct SideContents {
 impl MigrationRun {
     /// Verifies that the source and the target have the same contents. *Errors*: they differ.
     pub(super) async fn verify(&mut self, feed: &mut Feed) -> Result<(), ToolError> {
+        let summary = self.verify_keys(feed).await?;
+        self.bar.finish_and_clear();
+        println!("{summary}");
+        match self.exact {
+            true => self.compare_hashes(self.applied).await?,
+            false => eprintln!("revisions and history: not copied"),
+        }
+        self.leases.update().await?;
+        if !self.range.is_everything() {
+            eprintln!("leases, users and roles: not compared");
+            return Ok(());
+        }
+        let (from, to) = (self.from.link(), self.to.link());
+        eprintln!("lease IDs: {}", describe(from.leases().await, to.leases().await));
+        eprintln!(
+            "users and roles, without passwords: {}",
+            describe(from.users().await, to.users().await)
+        );
+        Ok(())
+    }
+
+    /// Compares the keys, and describes the result. *Errors*: they differ.
+    pub(super) async fn verify_keys(&mut self, feed: &mut Feed) -> Result<String, ToolError> {
         for _ in 0..ATTEMPTS_MAX {
             let (source, target) = (self.applied, self.to.header().await?.revision);
             let in_target = checksum_contents(&self.to, &self.range, target, self.exact).await;
             let in_source = checksum_contents(&self.from, &self.range, source, self.exact).await;
             match (in_source, in_target) {
                 (Ok(in_source), Ok(in_target)) => {
-                    return self.compare_contents(&in_source, &in_target, source, target).await;
+                    return Self::compare_contents(&in_source, &in_target, source, target);
                 }
                 (Err(status), _) | (_, Err(status)) if status.code() == tonic::Code::OutOfRange => {
                 }
@@ -43,14 +66,12 @@ impl MigrationRun {
         Err(ToolError::new(Id::CopyDiffers, text))
     }
 
-    async fn compare_contents(
-        &self,
+    fn compare_contents(
         in_source: &SideContents,
         in_target: &SideContents,
         source: i64,
         target: i64,
-    ) -> Result<(), ToolError> {
-        self.bar.finish_and_clear();
+    ) -> Result<String, ToolError> {
         if in_source != in_target {
             let text = format!(
                 "the clusters differ: the source has {} keys at revision {source}, the target {} at \
@@ -59,15 +80,11 @@ impl MigrationRun {
             );
             return Err(ToolError::new(Id::CopyDiffers, text));
         }
-        println!(
+        Ok(format!(
             "equal: {} keys at revision {source} of the source and {target} of the target, \
              sha256 {}",
             in_target.keys, in_target.sum
-        );
-        if self.exact {
-            self.compare_hashes(source).await?;
-        }
-        Ok(())
+        ))
     }
 
     /// Compares the HashKV of both clusters after an exact copy. The hashes match only at the same
@@ -136,5 +153,12 @@ pub(super) async fn checksum_contents(
             let sum = sum.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
             return Ok(SideContents { keys, sum });
         }
+    }
+}
+
+fn describe<T: PartialEq>(in_source: follow::Result<T>, in_target: follow::Result<T>) -> String {
+    match (in_source, in_target) {
+        (Ok(one), Ok(other)) => if one == other { "equal" } else { "DIFFERENT" }.to_owned(),
+        (Err(error), _) | (_, Err(error)) => format!("not compared: {}", ToolError::from(error)),
     }
 }

@@ -22,6 +22,8 @@ mod judge;
 pub mod known_faults;
 mod leader_track;
 mod lease_clients;
+mod move_rig;
+pub mod moves;
 mod own_cluster;
 pub(crate) mod peer_proxies;
 mod porcupine;

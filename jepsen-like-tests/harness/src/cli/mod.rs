@@ -97,6 +97,18 @@ pub(crate) enum Suite {
         #[arg(long)]
         short: bool,
     },
+    /// Move from etcd to Engram and back under a checked load, first without and then with faults.
+    Moves {
+        /// The releases of etcd.
+        #[arg(long, value_delimiter = ',', default_value = "3.4,3.5,3.6,3.7")]
+        from: Vec<String>,
+        /// The seed of the faults and the load.
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// The number of moves from each release.
+        #[arg(long, default_value_t = 2)]
+        rounds: u64,
+    },
     /// Test the history checkers on etcd and Engram, against Porcupine and with faulty clients.
     Histories {
         /// The seed of the faults, the load and the mutations.

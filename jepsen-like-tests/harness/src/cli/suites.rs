@@ -46,6 +46,9 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
         }
         Suite::KnownFaults { short } => run_known_faults(&programs, short).await,
         Suite::Histories { seed, rounds } => check::histories::run(&programs, seed, rounds).await,
+        Suite::Moves { from, seed, rounds } => {
+            check::moves::run(&programs, &from, seed, rounds).await
+        }
         Suite::Ctl => compare_ctl(&programs).await,
         Suite::Gateway { seed, requests } => run_gateway(&programs, seed, requests).await,
         Suite::Metrics { prometheus } => {

@@ -7,6 +7,7 @@
 //! Must not know: why a process dies.
 
 mod self_repair;
+mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -133,6 +134,8 @@ pub(crate) struct SimCluster {
     pub(crate) world: Arc<SimWorld>,
     pub(crate) network: Network,
     pub(crate) disks: Arc<Disks>,
+    /// The cluster that this one follows.
+    pub(crate) source: Option<Arc<source::SimSource>>,
     slots: Vec<MemberSlot>,
     plan: SimPlan,
     seeds: Mutex<Dice>,
@@ -145,8 +148,10 @@ impl Drop for SimCluster {
     }
 }
 
-/// The initial cluster token that every member is configured with.
-const TOKEN: &str = "simulation";
+/// Returns the initial cluster token, which gives a cluster and its source different IDs.
+fn token(plan: &SimPlan) -> &'static str {
+    if plan.moves { "follower" } else { "simulation" }
+}
 
 impl SimCluster {
     /// Creates a cluster of members that have not started yet, with spare slots for later members.
@@ -156,7 +161,7 @@ impl SimCluster {
         let slot = |member: usize| {
             let is_founder = member < plan.members;
             MemberSlot {
-                id: Mutex::new(static_member_id(&[peer_url(member)], TOKEN)),
+                id: Mutex::new(static_member_id(&[peer_url(member)], token(plan))),
                 config: Mutex::new(config(member, &founders, "new", plan)),
                 used: Mutex::new(if is_founder { SlotUse::Member } else { SlotUse::Spare }),
                 process: Mutex::default(),
@@ -170,6 +175,7 @@ impl SimCluster {
             world: Arc::clone(world),
             network,
             disks: Arc::new(Disks::new(size)),
+            source: plan.moves.then(|| source::SimSource::new(world, plan)),
             slots: (0..size).map(slot).collect(),
             plan: plan.clone(),
             seeds: Mutex::new(world.dice("seeds of members")),
@@ -308,6 +314,9 @@ impl SimCluster {
         let config = slot.config.lock().clone();
         let member = Member::start(config, self.parts(&observer)).await?;
         observer.open(&member);
+        if let Some(source) = &self.source {
+            member.start_following(Some(source.dialer(&observer)));
+        }
         self.network.attach(member.peer_handler(), &observer);
         self.world.note(format_args!("{process} runs, revision {}", member.reader().revision()));
         let (world, readying) = (Arc::clone(&self.world), Arc::clone(&member));
@@ -470,14 +479,16 @@ fn config(member: usize, others: &[usize], state: &str, plan: &SimPlan) -> Serve
     let line = format!(
         "--name m{member} --initial-advertise-peer-urls {} --initial-cluster {} \
          --initial-cluster-state {state} --strict-reconfig-check={} \
-         --initial-cluster-token {TOKEN} --snapshot-count {} \
-         --watch-progress-notify-interval {}ms --auto-repair={}",
+         --initial-cluster-token {token} --snapshot-count {} \
+         --watch-progress-notify-interval {}ms --auto-repair={} {follow}",
         peer_url(member),
         everybody.join(","),
         plan.strict_changes,
         plan.retention.keep_entries,
         plan.progress_interval.as_millis(),
         plan.repairs,
+        token = token(plan),
+        follow = if plan.moves { source::FLAGS } else { "" },
     );
     let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     config::read(&args, &BTreeMap::new()).expect("these flags are valid").config

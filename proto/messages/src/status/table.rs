@@ -192,6 +192,18 @@ table! {
     TooManyLimits, FailedPrecondition, "at most 256 limits and 256 quotas are allowed";
     /// Engram only: measuring the prefix would pause writes for too long.
     PrefixTooLarge, FailedPrecondition, "a new quota cannot cover more than a million keys";
+    /// Engram only: the cluster is a standby.
+    NotPrimary, FailedPrecondition,
+        "this cluster follows another one, and accepts no writes";
+    /// Engram only: the copy of the source is incomplete.
+    Seeding, Unavailable,
+        "this cluster is still copying its source; see `engram ctl follow status`";
+    /// Engram only: the command was made for an earlier state of a move.
+    FollowStateChanged, FailedPrecondition,
+        "another step of the move came first; try again";
+    /// Engram only: the copied changes do not continue the history.
+    HistoryDiffers, FailedPrecondition,
+        "the changes of the source do not fit the data of this cluster";
 }
 
 impl std::fmt::Display for EtcdError {

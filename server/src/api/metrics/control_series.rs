@@ -1,4 +1,4 @@
-//! The metrics of repairs, limits, backups and the audit log.
+//! The metrics of repairs, limits, backups, moves and the audit log.
 //!
 //! Invariant: no label names a user or a prefix, because `/metrics` needs no authentication.
 
@@ -32,6 +32,36 @@ pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     let lost = member.audit.lost.load(Ordering::Relaxed);
     page.counter("engram_audit_lost_lines_total", "Lines missing from the audit log", lost);
     write_backups(member, page);
+    write_following(member, page);
+}
+
+fn write_following(member: &Member, page: &mut MetricsPage) {
+    let (state, lag) = (member.reader().follow_state(), member.follower.lag());
+    let phase = member.follower.phase().as_str_name().to_lowercase();
+    page.family("engram_follow_phase", "1 for the cluster's relation to its source", "gauge")
+        .sample("", &[("phase", &phase)], 1);
+    page.gauge(
+        "engram_follow_lag_revisions",
+        "The revisions of the primary that its copy lacks",
+        lag.revisions,
+    );
+    let help = "The age of the last moment for which the copy is known to be complete";
+    page.gauge(
+        "engram_follow_lag_seconds",
+        help,
+        lag.complete_at.map_or(0.0, |at| at.elapsed().as_secs_f64()),
+    );
+    let is_failing = state.report.is_some_and(|report| !report.problem.is_empty());
+    page.gauge(
+        "engram_follow_failing",
+        "1 while the leader cannot update or compare the copy",
+        u8::from(is_failing),
+    );
+    page.gauge(
+        "engram_follow_alarm",
+        "1 if this cluster and its source have diverged",
+        u8::from(!state.alarm.is_empty()),
+    );
 }
 
 fn write_backups(member: &Member, page: &mut MetricsPage) {

@@ -227,6 +227,30 @@ impl Admin for AdminService {
         Ok(Response::new(pb::LimitChangeResponse {}))
     }
 
+    async fn follow(&self, request: Request<pb::FollowRequest>) -> RpcResult<pb::FollowResponse> {
+        let (member, caller) = (Arc::clone(&self.member), Caller::from_request(&request));
+        let request = request.into_inner();
+        // A switch must go on if its client disconnects.
+        let command = tokio::spawn(async move {
+            let entry = member.audit.begin(&caller, || actions::follow(request));
+            let run = async {
+                member.authorize(&caller, Call::Administration).await?;
+                let result =
+                    Box::pin(member.follower.command(request, archive::now_ms() * 1000)).await;
+                result.map_err(|error| ServeError::Precondition(error.to_string()))
+            };
+            entry.end(run.await)
+        });
+        Ok(Response::new(command.await.unwrap_or(Err(EtcdError::Stopped.into()))?))
+    }
+
+    async fn replay(&self, request: Request<pb::ReplayRequest>) -> RpcResult<pb::ReplayResponse> {
+        let (caller, request) = self.authorize(request).await?;
+        self.member.enable_controls(None).await?;
+        self.member.propose(&caller, command::Request::Replay(request)).await?;
+        Ok(Response::new(pb::ReplayResponse {}))
+    }
+
     async fn repair_reset(
         &self,
         request: Request<pb::RepairResetRequest>,

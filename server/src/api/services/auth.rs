@@ -1,7 +1,7 @@
 //! etcd's Auth service: users, roles, permissions, enabling and disabling auth, and password login.
 //!
-//! Invariants: changes go through the log and reads are linearizable, as in etcd; passwords leave
-//! this service only as hashes.
+//! Invariants: changes go through the log and reads are linearizable, as in etcd; passwords reach
+//! the log only as hashes.
 
 use std::sync::Arc;
 
@@ -68,6 +68,9 @@ macro_rules! auth_service {
 auth_service! {
     auth_enable, AuthEnableRequest, AuthEnableResponse, AuthEnable;
     auth_disable, AuthDisableRequest, AuthDisableResponse, AuthDisable;
+    user_add, AuthUserAddRequest, AuthUserAddResponse, AuthUserAdd;
+    user_change_password, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
+        AuthUserChangePassword;
     user_delete, AuthUserDeleteRequest, AuthUserDeleteResponse, AuthUserDelete;
     user_grant_role, AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, AuthUserGrantRole;
     user_revoke_role, AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse, AuthUserRevokeRole;
@@ -78,30 +81,6 @@ auth_service! {
     role_revoke_permission, AuthRoleRevokePermissionRequest, AuthRoleRevokePermissionResponse,
         AuthRoleRevokePermission;
     =>
-    async fn user_add(
-        &self,
-        request: Request<pb::AuthUserAddRequest>,
-    ) -> Result<Response<pb::AuthUserAddResponse>, Status> {
-        let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
-        // Order: authorize first, because password hashing is expensive and only root may trigger
-        // it.
-        self.0.authorize_proposal(&caller, Call::Administration).await?;
-        self.0.hash_new_user(&mut request).await?;
-        let header = self.change(&caller, Command::AuthUserAdd(request)).await?;
-        Ok(Response::new(pb::AuthUserAddResponse { header }))
-    }
-
-    async fn user_change_password(
-        &self,
-        request: Request<pb::AuthUserChangePasswordRequest>,
-    ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-        let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
-        self.0.authorize_proposal(&caller, Call::Administration).await?;
-        self.0.hash_new_password(&mut request).await?;
-        let header = self.change(&caller, Command::AuthUserChangePassword(request)).await?;
-        Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
-    }
-
     async fn auth_status(
         &self,
         request: Request<pb::AuthStatusRequest>,

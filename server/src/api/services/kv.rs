@@ -19,7 +19,6 @@ use super::range_stream::{PagedRange, RangeStream, check_streamable, needs_sorti
 use super::status::status;
 use crate::member::Member;
 use crate::member::auth::Caller;
-use crate::member::error::ServeError;
 
 /// The KV service of one member.
 pub(crate) struct KvService(pub(crate) Arc<Member>);
@@ -64,8 +63,9 @@ impl Kv for KvService {
             return Ok(Response::new(split(sorted, self.0.config().max_request_bytes)));
         }
         if !request.serializable {
-            self.0.read_index().await.map_err(ServeError::from)?;
+            self.0.linearize().await?;
         }
+        self.0.check_readable(&caller)?;
         let identity = self.0.authorize(&caller, Call::Range(&request)).await?;
         Ok(Response::new(Box::pin(PagedRange::open(Arc::clone(&self.0), identity, request))))
     }

@@ -91,7 +91,8 @@ impl Lease for LeaseService {
         let call = Call::LeaseTimeToLive { id: LeaseId(request.id), keys: request.keys };
         let auth_revision = self.0.reader().auth_revision();
         self.0.authorize(&caller, call).await?;
-        let mut response = self.0.leases().time_to_live(&self.0, request).await?;
+        let locally = || self.0.leases().time_to_live(&self.0, request);
+        let mut response = self.0.call_leases("Lease/LeaseTimeToLive", request, locally).await?;
         // Compat: if users or roles changed while the keys were listed, fail instead of returning
         // the keys.
         let reader = self.0.reader();
@@ -107,8 +108,12 @@ impl Lease for LeaseService {
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         self.0.authorize(&Caller::from_request(&request), Call::LeaseLeases).await?;
-        let ids = self.0.leases().in_order_of_expiry(self.0.reader());
-        let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
+        let locally = || async {
+            let ids = self.0.leases().in_order_of_expiry(self.0.reader());
+            let leases = ids.into_iter().map(|LeaseId(id)| LeaseStatus { id }).collect();
+            Ok(LeaseLeasesResponse { header: None, leases })
+        };
+        let leases = self.0.call_leases("Lease/LeaseLeases", (), locally).await?.leases;
         Ok(Response::new(LeaseLeasesResponse { header: Some(self.0.header()), leases }))
     }
 }
@@ -127,7 +132,14 @@ async fn renew(
     // revision at which the lease was already gone.
     let header = Some(member.header());
     member.authorize(caller, Call::LeaseKeepAlive(LeaseId(id))).await?;
-    let ttl = member.leases().keep_alive(member, LeaseId(id)).await?;
+    let locally = || async {
+        let ttl = member.leases().keep_alive(member, LeaseId(id)).await?;
+        Ok(LeaseKeepAliveResponse { header: None, id, ttl })
+    };
+    let ttl = member
+        .call_leases("Lease/LeaseKeepAlive", LeaseKeepAliveRequest { id }, locally)
+        .await?
+        .ttl;
     Ok(LeaseKeepAliveResponse { header, id, ttl })
 }
 

@@ -193,6 +193,10 @@ pub(super) fn member_status(member: &Member) -> pb::StatusResponse {
     errors.extend(member.reader().alarms().iter().map(alarm_text));
     let failed = member.failed_repair();
     errors.extend(failed.map(|it| format!("memberID:{} alarm:REPAIR_FAILED", it.new_id)));
+    errors.extend(
+        (!member.reader().follow_state().alarm.is_empty())
+            .then(|| "alarm:SOURCE_DIVERGED".to_owned()),
+    );
     errors.extend(member.storage_fault().map(|fault| format!("storage: {fault}")));
     pb::StatusResponse {
         header: Some(member.header()),

@@ -17,6 +17,7 @@ impl From<ServeError> for Status {
             ServeError::Unknown(text) => Status::unknown(text),
             ServeError::Unimplemented(text) => Status::unimplemented(text),
             ServeError::Precondition(text) => Status::failed_precondition(text),
+            ServeError::Source(text) => Status::unavailable(text),
             ServeError::Storage(text) => Status::internal(text),
         }
     }

@@ -34,6 +34,7 @@ pub(crate) fn command(request: &Request) -> Value {
             json!({"action": "alarm", "change": change, "alarm": alarm})
         }
         Request::LimitChange(it) => it.change.as_ref().map(limit).unwrap_or_default(),
+        Request::Replay(it) => json!({"action": "replay", "changes": it.events.len()}),
         Request::Repair(_) => json!({"action": "repair-reset"}),
         other => AuthChange::from_request(other).describe(),
     }
@@ -49,6 +50,13 @@ pub(crate) fn membership(request: &LeaderRequest) -> Value {
         LeaderRequest::MemberUpdate(it) => on_member("member-update", it.id),
         LeaderRequest::MemberPromote(it) => on_member("member-promote", it.id),
         LeaderRequest::LeaseKeepAlive(_) | LeaderRequest::LeaseTimeToLive(_) => Value::Null,
+    }
+}
+
+pub(crate) fn follow(request: proto::admin::FollowRequest) -> Value {
+    match request.action() {
+        proto::admin::follow_request::Action::Status => Value::Null,
+        step => json!({"action": "follow", "change": step.as_str_name(), "force": request.force}),
     }
 }
 

@@ -40,12 +40,22 @@ impl Member {
         }
     }
 
+    /// Replaces the password in a command, if it has one, with its hash.
+    pub(crate) async fn hash_password(
+        &self,
+        mut request: command::Request,
+    ) -> Result<command::Request, ServeError> {
+        match &mut request {
+            command::Request::AuthUserAdd(user) => self.hash_new_user(user).await?,
+            command::Request::AuthUserChangePassword(user) => self.hash_new_password(user).await?,
+            _ => {}
+        }
+        Ok(request)
+    }
+
     /// Replaces the password in a user-add request with its hash. Compat: an empty password is
     /// hashed like any other.
-    pub(crate) async fn hash_new_user(
-        &self,
-        request: &mut AuthUserAddRequest,
-    ) -> Result<(), ServeError> {
+    async fn hash_new_user(&self, request: &mut AuthUserAddRequest) -> Result<(), ServeError> {
         let password = std::mem::take(&mut request.password);
         request.hashed_password = match request.options.is_some_and(|options| options.no_password) {
             true => String::new(),
@@ -57,7 +67,7 @@ impl Member {
     /// Replaces the password in a change-password request with its hash. Compat: without a
     /// password, the hash supplied by the client is used; if that is also empty, no password
     /// matches the user any more.
-    pub(crate) async fn hash_new_password(
+    async fn hash_new_password(
         &self,
         request: &mut AuthUserChangePasswordRequest,
     ) -> Result<(), ServeError> {

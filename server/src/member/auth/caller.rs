@@ -115,6 +115,10 @@ impl Caller {
         }
     }
 
+    pub(crate) fn is_member(&self) -> bool {
+        matches!(self.credential, CallerCredential::Member)
+    }
+
     pub(super) fn credential(&self) -> &CallerCredential {
         &self.credential
     }

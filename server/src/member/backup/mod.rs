@@ -88,6 +88,7 @@ impl ArchiveSource for MemberSource {
 
     fn catch_up(&self) -> Result<()> {
         let (member, (sender, result)) = (self.member()?, std::sync::mpsc::channel());
+        member.follower.check_readable().map_err(unavailable)?;
         self.runtime.spawn(async move { sender.send(member.consensus.read_index().await) });
         result.recv().map_err(unavailable)?.map_err(unavailable)
     }

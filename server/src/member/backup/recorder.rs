@@ -61,21 +61,26 @@ fn encode_changes(position: Position, batch: &Batch, applied: &AppliedBatch) -> 
     let rows = applied.events.iter().flat_map(|it| it.events.iter());
     let mut encoded = Vec::with_capacity(rows.map(|event| event.kv.len() + 128).sum());
     for (at, (command, outcome)) in batch.commands.iter().zip(&applied.outcomes).enumerate() {
-        let events = revisions.next_if(|it| it.revision == outcome.revision);
-        let keys =
-            events.into_iter().flat_map(|it| it.events.iter()).map(|event| match event.kind {
-                EventKind::Put => Kind::Put(event.kv.clone()),
-                EventKind::Delete => Kind::DeletedKey(event.key.clone()),
-            });
-        let rest = std::iter::from_fn(|| others.next_if(|it| it.0 == at).map(|it| it.1.clone()));
-        change.effects.clear();
-        change.effects.extend(keys.chain(rest).map(|kind| Effect { kind: Some(kind) }));
-        if !change.effects.is_empty() {
-            let (user, author) =
-                command.header.as_ref().map_or(("", ""), |it| (&it.username, &it.author));
-            user.clone_into(&mut change.user);
-            author.clone_into(&mut change.author);
-            change.revision = outcome.revision.0;
+        let (user, author) =
+            command.header.as_ref().map_or(("", ""), |it| (&it.username, &it.author));
+        user.clone_into(&mut change.user);
+        author.clone_into(&mut change.author);
+        // A command that copies from a source has many revisions. Their leases go with the first.
+        loop {
+            let events = revisions.next_if(|it| it.revision <= outcome.revision);
+            let keys =
+                events.into_iter().flat_map(|it| it.events.iter()).map(|event| match event.kind {
+                    EventKind::Put => Kind::Put(event.kv.clone()),
+                    EventKind::Delete => Kind::DeletedKey(event.key.clone()),
+                });
+            let rest =
+                std::iter::from_fn(|| others.next_if(|it| it.0 == at).map(|it| it.1.clone()));
+            change.effects.clear();
+            change.effects.extend(keys.chain(rest).map(|kind| Effect { kind: Some(kind) }));
+            if change.effects.is_empty() {
+                break;
+            }
+            change.revision = events.map_or(outcome.revision, |it| it.revision).0;
             change.encode_length_delimited(&mut encoded).expect("a Vec grows");
         }
     }

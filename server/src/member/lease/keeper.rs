@@ -28,15 +28,22 @@ pub(crate) async fn run_expiry(member: Arc<Member>) {
     let mut ticks = tokio::time::interval(LEASE_SCAN_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut stopped = member.stopped();
+    let (mut state_changes, mut phase_sequence) = (member.auth_changes(), 0);
     loop {
         tokio::select! {
             _ = stopped.wait_for(|stopped| *stopped) => return,
             changed = changes.changed() => if changed.is_err() { return },
             _ = ticks.tick() => {}
+            _ = state_changes.changed(), if member.follower.is_active() => {}
+        }
+        // The deadlines of an earlier phase lack the renewals that went to the source.
+        let state = member.reader().follow_state();
+        if std::mem::replace(&mut phase_sequence, state.phase_sequence) != phase_sequence {
+            member.leases().end_term();
         }
         let now = member.leadership();
         let term = member.leases().deadlines.lock().term();
-        match (now.is_leader.then_some(now.term), term) {
+        match ((now.is_leader && state.phase().is_writable()).then_some(now.term), term) {
             (None, None) => {}
             (None, Some(_)) => member.leases().end_term(),
             (Some(current), term) if term != Some(current) => {

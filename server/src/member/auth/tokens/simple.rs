@@ -101,6 +101,12 @@ impl SimpleTokens {
             AuthEffect::UserEnded(name) => {
                 self.table.write().by_token.retain(|_, known| *known.username != **name);
             }
+            AuthEffect::UsersEnded(names) => {
+                self.table
+                    .write()
+                    .by_token
+                    .retain(|_, known| !names.iter().any(|it| **it == *known.username));
+            }
             AuthEffect::Disabled => self.invalidate_all(),
         }
     }

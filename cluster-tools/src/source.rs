@@ -1,0 +1,182 @@
+//! Gives a member that runs with `--follow` the same access to its source that `ctl` would have.
+//!
+//! Certificates and the password are read for each new connection, so that they can be replaced.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bbolt::etcd::HistoryChange;
+use bbolt::{BboltError, Database};
+use follow::{FollowError, SourceDialer, SourceSnapshot, StoreLink};
+use prost::Message as _;
+use proto::archive::AuthStatus;
+use proto::etcdserverpb::SnapshotResponse;
+use proto::log::{MirroredUsers, SourceRow};
+use proto::mvccpb::event::EventType;
+use proto::mvccpb::{Event, KeyValue};
+use tokio::io::{AsyncWriteExt as _, BufWriter};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use crate::ToolError;
+use crate::ctl::ScrapedMetrics;
+use crate::wire::{self, Credentials, DialOptions, Login, Wire, tls};
+
+const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
+const SNAPSHOT_PART_TIMEOUT: Duration = Duration::from_secs(120);
+const ROWS_QUEUED_MAX: usize = 64;
+
+/// Returns the access to a source, or `None` without endpoints. Snapshots are kept in `scratch`.
+///
+/// *Errors*: an endpoint or a file is unusable.
+pub fn source_dialer(
+    endpoints: Vec<String>,
+    [cacert, cert, key]: [Option<PathBuf>; 3],
+    login: Option<(String, PathBuf)>,
+    scratch: &Path,
+) -> Result<Option<Box<dyn SourceDialer>>, ToolError> {
+    if endpoints.is_empty() {
+        return Ok(None);
+    }
+    let files = tls::Files { cacert, cert, key, ..tls::Files::default() };
+    let source = RemoteSource { endpoints, files, login, scratch: scratch.to_owned() };
+    let (dialing, _) = (source.dialing()?, source.login()?);
+    source.endpoints.iter().try_for_each(|endpoint| dialing.address(endpoint).map(drop))?;
+    Ok(Some(Box::new(source)))
+}
+
+struct RemoteSource {
+    endpoints: Vec<String>,
+    files: tls::Files,
+    login: Option<(String, PathBuf)>,
+    scratch: PathBuf,
+}
+
+impl RemoteSource {
+    fn dialing(&self) -> Result<DialOptions, ToolError> {
+        let tls = self.files.has_any_file().then(|| self.files.config()).transpose()?;
+        let keepalive = Some((Duration::from_secs(10), Duration::from_secs(10)));
+        Ok(DialOptions { tls_by_default: tls.is_some(), tls, keepalive, ..DialOptions::default() })
+    }
+
+    fn login(&self) -> Result<Login, ToolError> {
+        let Some((user, path)) = &self.login else { return Ok(Login::Anonymous) };
+        let text = std::fs::read_to_string(path).map_err(|error| {
+            ToolError::Usage(format!("cannot read {}: {error}", path.display()))
+        })?;
+        let password =
+            text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
+        Ok(Login::Password { user: user.clone(), password })
+    }
+
+    async fn download(&self, link: &StoreLink) -> follow::Result<File> {
+        let link = link.with_timeout(SNAPSHOT_PART_TIMEOUT);
+        let mut parts = link
+            .open::<(), SnapshotResponse>("Maintenance/Snapshot", tokio_stream::once(()))
+            .await?;
+        let file = tempfile::tempfile_in(&self.scratch).map_err(unusable)?;
+        let (mut file, mut is_first) =
+            (BufWriter::with_capacity(1 << 20, tokio::fs::File::from_std(file)), true);
+        while let Some(part) = link.guard(parts.message()).await? {
+            if std::mem::take(&mut is_first) {
+                archive::check_free_space(&self.scratch, part.remaining_bytes).map_err(unusable)?;
+            }
+            file.write_all(&part.blob).await.map_err(unusable)?;
+        }
+        file.flush().await.map_err(unusable)?;
+        Ok(file.into_inner().into_std().await)
+    }
+}
+
+#[tonic::async_trait]
+impl SourceDialer for RemoteSource {
+    fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    async fn dial(&self, endpoint: &str) -> follow::Result<StoreLink> {
+        let channel = self.dialing()?.channel(endpoint).await?;
+        let credentials = Credentials::log_in(&self.login()?, &channel).await?;
+        Ok(StoreLink::new(Wire::new(channel, credentials)))
+    }
+
+    async fn snapshot(&self, link: &StoreLink) -> follow::Result<SourceSnapshot> {
+        let file = self.download(link).await?;
+        tokio::task::spawn_blocking(|| read_snapshot(file))
+            .await
+            .map_err(unusable)?
+            .map_err(unusable)
+    }
+
+    async fn metrics(
+        &self,
+        endpoint: &str,
+        wanted: [(&str, &str); 3],
+    ) -> follow::Result<[BTreeMap<String, f64>; 3]> {
+        let page = wire::get(&self.dialing()?, endpoint, "/metrics", METRICS_TIMEOUT).await?;
+        let metrics = ScrapedMetrics::parse(&page.body);
+        Ok(wanted.map(|(name, label)| {
+            let mut sums = BTreeMap::new();
+            for series in metrics.series(name) {
+                *sums.entry(series.label(label).unwrap_or_default().to_owned()).or_default() +=
+                    series.value;
+            }
+            sums
+        }))
+    }
+}
+
+fn read_snapshot(file: File) -> Result<SourceSnapshot, BboltError> {
+    bbolt::check_trailer(&file)?;
+    let database = Database::open(file)?;
+    let contents = bbolt::etcd::contents(&database)?;
+    let (sender, rows) = tokio::sync::mpsc::channel(ROWS_QUEUED_MAX);
+    tokio::task::spawn_blocking(move || {
+        let sent = bbolt::etcd::each_change::<_, tower::BoxError>(&database, &mut |change| {
+            Ok(sender.blocking_send(Ok(to_row(change)?))?)
+        });
+        if let Err(error) = sent {
+            drop(sender.blocking_send(Err(unusable(error))));
+        }
+    });
+    let status =
+        Some(AuthStatus { enabled: contents.auth_enabled, revision: contents.auth_revision });
+    Ok(SourceSnapshot {
+        compacted: contents.compacted().unwrap_or(-1),
+        users: MirroredUsers {
+            users: contents.users,
+            roles: contents.roles,
+            status,
+            replaces: None,
+        },
+        rows: Box::pin(ReceiverStream::new(rows)),
+    })
+}
+
+fn to_row(change: HistoryChange<'_>) -> Result<SourceRow, tower::BoxError> {
+    let kv = KeyValue { mod_revision: change.main, ..KeyValue::decode(change.value)? };
+    let kind = if change.tombstone { EventType::Delete } else { EventType::Put };
+    let event = Event { r#type: kind.into(), kv: Some(kv), prev_kv: None };
+    Ok(SourceRow { event: Some(event), sub_revision: change.sub.try_into()? })
+}
+
+fn unusable(error: impl std::fmt::Display) -> FollowError {
+    FollowError::Rejected(format!("cannot use the snapshot of the source: {error}"))
+}
+
+impl From<ToolError> for FollowError {
+    fn from(error: ToolError) -> Self {
+        Status::unavailable(error.to_string()).into()
+    }
+}
+
+impl From<FollowError> for ToolError {
+    fn from(error: FollowError) -> Self {
+        match error {
+            FollowError::Source(status) => status.into(),
+            other => Status::failed_precondition(other.to_string()).into(),
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Tests the copy of a source, and the calls that are forwarded to it.
+
+use super::*;
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_standby_copies_history_leases_users_and_compactions_and_rejects_writes() {
+    let source = Side::etcd().await;
+    source.grant(0xa1, 900).await;
+    source
+        .all("put a 1; put a 2 --lease=a1; put b 1; del b; put c 1; compaction 5; user add ann:x")
+        .await;
+    let standby = source.follower("--follow-compare-interval=1s").await;
+    standby.until_equal(&source).await;
+    standby.fails("put a 3", "accepts no writes").await;
+    source.grant(0xb2, 700).await;
+    source.fill("k", 2000, 0xa1).await;
+    source.all("lease revoke a1; compaction 1234; role add late").await;
+    standby.until_equal(&source).await;
+    standby.until("role list", "late").await;
+    standby.until("follow status", "the hashes were equal at revision 2007").await;
+    standby.fails("follow promote", "Add --yes").await;
+    standby.fails("follow promote --yes", "the source responds").await;
+    let mut source = source;
+    source.process.kill().await;
+    assert_eq!(standby.ok("get c --consistency=s").await, "c\n1\n");
+    standby.ok("follow promote --yes").await;
+    standby.fails("get c --rev=1000000", "compacted").await;
+    assert_lines(&standby.ok("lease list").await, &["found 1 leases", "b2"]);
+    assert_lines(&standby.ok("lease timetolive b2").await, &["TTL(700s)"]);
+    standby.all("user get ann; put c 2").await;
+}
+
+#[tokio::test]
+async fn a_standby_that_a_compaction_has_overtaken_says_so_and_starts_from_a_new_snapshot() {
+    let source = Side::engram("").await;
+    source.grant(1, 900).await;
+    source.all("put gone 1 --lease=1; put stays 1").await;
+    let mut standby = source.follower("").await;
+    let flags = source.follow_flags("--log-outputs=stderr,log --backup-url=archive");
+    for commands in
+        ["lease revoke 1; put new 1; put new 2; put new 3; compaction 6", "put new 4; put new 5"]
+    {
+        standby.process.kill().await;
+        source.all(commands).await;
+        standby.start_again(&flags).await;
+        standby.until_equal(&source).await;
+        standby.until("get gone --count-only -w fields", "\"Count\" : 0").await;
+    }
+    let log = std::fs::read_to_string(standby.shell.path("log")).unwrap();
+    assert_eq!(log.matches("the source has compacted the revisions after").count(), 1, "{log}");
+    standby.shell.until("backup list archive", " to 9 ").await;
+    source.fill("k", 300, 0).await;
+    standby.shell.until("backup list archive", " to 309 ").await;
+    assert_lines(
+        &standby.shell.ok("backup restore archive --revision 200 --data-dir r").await,
+        &[" 193 keys"],
+    );
+}
+
+#[tokio::test]
+async fn a_standby_keeps_its_data_when_the_source_goes_back() {
+    let (mut source, empty) = (Side::engram("").await, Side::engram("").await);
+    source.ok("put a 1").await;
+    let standby = source.follower("").await;
+    source.restore(&empty, "").await;
+    standby.until("follow status", "ALARM: the source has gone back from revision 2 to 1").await;
+    standby.fails("get a", "diverged").await;
+    assert_eq!(standby.ok("get a --consistency=s").await, "a\n1\n");
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_front_and_its_source_are_one_linearizable_store() {
+    let source = Side::etcd().await;
+    let front = source.follower("--forward-writes").await;
+    for number in 0..200 {
+        let (writer, reader) = if number % 2 == 0 { (&source, &front) } else { (&front, &source) };
+        writer.process.put("k", &number.to_string()).await;
+        assert_eq!(reader.process.get("k").await, Some(number.to_string()));
+    }
+    front.fails("put k v --lease=5", "lease not found").await;
+    front.all("compaction 100; lock l /bin/true; user add root:x").await;
+    front.fails("auth enable", "--follow-user").await;
+    source.fails("get k --rev=99", "compacted").await;
+    front.fails("get k --rev=99", "compacted").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn the_source_needs_root_but_a_front_grants_each_user_only_their_rights() {
+    let mut source = Side::etcd().await;
+    source.all("user add root:x; user add ann:x; role add r; user grant-role ann r").await;
+    source.all("role grant-permission r readwrite a; auth enable").await;
+    source.login = "--user=root:x";
+    let file = source.shell.path("password");
+    std::fs::write(&file, "\u{feff}x\r\n").unwrap();
+    let flags = |user| {
+        format!("--forward-writes --follow-user={user} --follow-password-file={}", file.display())
+    };
+    let weak = Side::engram(&source.follow_flags(&flags("ann"))).await;
+    weak.until("follow status", "needs an account with the root role").await;
+    weak.fails("put a 1", "still copying").await;
+    weak.fails("get a --consistency=s", "still copying").await;
+    let mut front = source.follower(&flags("root")).await;
+    front.all("user add bob:y; user grant-role bob r").await;
+    for side in [&mut front, &mut source] {
+        side.login = "--user=bob:y";
+        side.ok("put a 1").await;
+        side.fails("put b 1", "permission denied").await;
+    }
+    front.fails("follow switch", "permission denied").await;
+}
+
+#[tokio::test]
+async fn a_cluster_with_data_or_with_unusable_flags_does_not_start_to_follow() {
+    let mut used = Side::engram("").await;
+    used.ok("put a 1").await;
+    used.fails("follow switch", "has no source").await;
+    used.process.kill().await;
+    let (url, port) = (used.url(), used.process.port);
+    let start = format!(
+        "server {} --listen-client-urls={url} --advertise-client-urls={url} \
+         --listen-peer-urls=http://127.0.0.1:{}",
+        identity(&[port], 0),
+        port + 1
+    );
+    for (flags, message) in [
+        (used.follow_flags(""), "needs an empty cluster"),
+        ("--follow=,".to_owned(), "must name the client URLs"),
+        (used.follow_flags("--follow-user=a"), "must be given together"),
+        (used.follow_flags("--follow-cacert=missing.pem"), "missing.pem"),
+    ] {
+        used.shell.fails(&format!("{start} {flags}"), message).await;
+    }
+    used.start_again("").await;
+    assert_eq!(used.ok("get a").await, "a\n1\n");
+}

@@ -1,0 +1,79 @@
+//! Tests the switch, the replay into the source, and the way back.
+
+use super::*;
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_switch_is_rejected_while_another_client_uses_the_source() {
+    let source = Side::etcd().await;
+    let front = source.follower("--forward-writes").await;
+    let mut watcher = source.shell.command(&source.line("watch a")).spawn().unwrap();
+    front.fails("follow switch", "other clients use the source").await;
+    watcher.kill().await.unwrap();
+    tokio::select! {
+    () = front.fails("follow switch", "new calls to") => {}
+    _ = async { loop { source.ok("get a").await; } } => {}
+    }
+    front.until("follow switch", "primary: ").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn a_lock_survives_a_switch_and_a_switch_back_and_the_finished_source_rejects_writes() {
+    let source = Side::etcd().await;
+    let mut front = source.follower("--forward-writes").await;
+    let mut holder = front.shell.command(&front.line("lock l --ttl=5")).spawn().unwrap();
+    front.until("get --prefix l/", "l/").await;
+    let lock = front.ok("get --prefix l/").await;
+    for words in ["follow switch", "follow switch --back", "follow switch"] {
+        front.ok(words).await;
+        // A longer lease that nobody renews shows that enough time has passed.
+        front.grant(7, 7).await;
+        front.ok("put timer 1 --lease=7").await;
+        front.until("lease timetolive 7", "expired").await;
+        source.until_equal(&front).await;
+        assert_eq!(source.ok("get --prefix l/").await, lock);
+    }
+    assert!(holder.try_wait().unwrap().is_none());
+    front.ok("follow finish --yes").await;
+    source.fails("put a 1", "corrupt").await;
+    front.fails("follow switch --back", "finished").await;
+    front.process.kill().await;
+    front.start_again("").await;
+    front.ok("put a 1").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn revisions_beyond_the_limits_of_one_transaction_are_replayed() {
+    let source = Side::etcd().await;
+    for (prefix, lease) in [("a".to_owned(), 1), ("b".repeat(4000), 2)] {
+        source.grant(lease, 900).await;
+        source.fill(&prefix, 1200, lease).await;
+    }
+    let front = source.follower("--forward-writes").await;
+    front.all("follow switch --force; lease revoke 1; lease revoke 2; del --prefix b").await;
+    source.until_equal(&front).await;
+    front.all("compaction 2402; role add new; follow switch --back").await;
+    source.until_equal(&front).await;
+    source.ok("role get new").await;
+}
+
+#[tokio::test]
+async fn a_foreign_write_stops_the_replay_until_the_source_is_restored() {
+    let mut source = Side::engram("").await;
+    let front = source.follower("--forward-writes").await;
+    front.all("follow switch; put a 1").await;
+    source.until_equal(&front).await;
+    source.ok("put foreign 1").await;
+    front.until("follow status", "ALARM: the source has another change at revision 3").await;
+    front.all("put a 2; compaction 3").await;
+    front.fails("doctor", "have diverged").await;
+    front.fails("follow switch --back", "have diverged").await;
+    front.fails("follow resume", "another change").await;
+    source.restore(&front, "--initial-cluster-token=restored").await;
+    front.ok("put a 3").await;
+    front.until("follow resume", "keeps the source current").await;
+    front.ok("follow switch --back").await;
+    assert_eq!(source.ok("get a --from-key").await, "a\n3\n");
+}

@@ -1,0 +1,126 @@
+//! Compares the histories of the two clusters, and repeats the source's compactions, on which the
+//! hashes depend.
+
+use std::sync::atomic::Ordering;
+
+use prost::Message as _;
+use proto::etcdserverpb as pb;
+use proto::log::command::Request;
+use proto::status::EtcdError;
+use store::{EventKind, EventLimits, Revision};
+
+use crate::error::{FollowError, Result, reject, tolerate};
+use crate::follower::Follower;
+use crate::link::{SCAN_TIMEOUT, StoreLink, probe};
+
+/// How often a comparison is tried. A compaction in either cluster spoils it.
+const ATTEMPTS_MAX: usize = 20;
+/// Compat: etcd can return a wrong hash during a compaction, so one mismatch proves nothing.
+const MISMATCHES_MAX: usize = 3;
+
+impl Follower {
+    /// Checks that the last change of a revision is the same in both clusters.
+    ///
+    /// *Errors*: `Compacted` if either cluster no longer has the revision.
+    pub(crate) async fn compare_revision(&self, link: &StoreLink, revision: i64) -> Result {
+        let limits = EventLimits { revisions_max: 1, bytes_max: 0 };
+        let own = self.reader.events(Revision(revision), Revision(revision), limits)?;
+        let Some(event) =
+            own.first().and_then(|it| it.events.last()).filter(|it| !it.key.is_empty())
+        else {
+            return link.range(probe(revision)).await.map(drop);
+        };
+        let request = pb::RangeRequest { key: event.key.clone(), revision, ..Default::default() };
+        let found = link.range(request).await?.kvs.first().map(|kv| kv.encode_to_vec());
+        match found.as_deref() == (event.kind == EventKind::Put).then_some(&event.kv[..]) {
+            true => Ok(()),
+            false => Err(foreign_write(revision)),
+        }
+    }
+
+    /// Finds the source's compacted revision by bisection, since no cheap call returns it.
+    pub(crate) async fn copy_compaction(&self, link: &StoreLink, source_revision: i64) -> Result {
+        let has = |revision| async move {
+            tolerate(EtcdError::Compacted, link.range(probe(revision)).await).map(|it| it.is_some())
+        };
+        let (mut gone, mut kept) =
+            (self.reader.compacted_revision().0.max(1), source_revision.min(self.revision()));
+        if gone >= kept || has(gone).await? {
+            return Ok(());
+        }
+        while kept - gone > 1 {
+            let middle = gone.midpoint(kept);
+            *(if has(middle).await? { &mut kept } else { &mut gone }) = middle;
+        }
+        self.compact(kept).await
+    }
+
+    async fn compact(&self, revision: i64) -> Result {
+        if revision > self.reader.compacted_revision().0 {
+            let request = Request::Compaction(pb::CompactionRequest { revision, physical: false });
+            tolerate(EtcdError::Compacted, self.member.propose(request).await)?;
+        }
+        Ok(())
+    }
+
+    /// Compares `HashKV` at the source's current revision.
+    pub(crate) async fn compare_hashes(&self) -> Result {
+        let mut mismatches = 0;
+        for _ in 0..ATTEMPTS_MAX {
+            match tolerate(EtcdError::Compacted, self.compare_hashes_once().await) {
+                Ok(Some(())) => return Ok(()),
+                Ok(None) => {}
+                Err(FollowError::Diverged(_)) if mismatches + 1 < MISMATCHES_MAX => mismatches += 1,
+                Err(error) => return Err(error),
+            }
+            tokio::time::sleep(self.settings.election_timeout / 10).await;
+        }
+        reject("the hashes cannot be compared, because the compacted revisions keep differing")
+    }
+
+    async fn compare_hashes_once(&self) -> Result {
+        let link = self.current_link().await?.0.with_timeout(SCAN_TIMEOUT);
+        let theirs: pb::HashKvResponse = link.call("Maintenance/HashKV", ()).await?;
+        // Compat: before etcd 3.6, only the header has the hashed revision.
+        let revision = match theirs.hash_revision {
+            0 => theirs.header.unwrap_or_default().revision,
+            revision => revision,
+        };
+        let copied = self.until(|| self.revision() >= revision);
+        if tokio::time::timeout(self.settings.request_timeout, copied).await.is_err() {
+            return reject(format!(
+                "this cluster is still {} revisions behind",
+                revision - self.revision()
+            ));
+        }
+        self.compact(theirs.compact_revision).await?;
+        // The compacted revision, if requested by its number, has the hash from before the
+        // compaction.
+        let own = self
+            .member
+            .hash(Revision(if revision == theirs.compact_revision { 0 } else { revision }))
+            .await?;
+        if (own.hash_revision.0, own.compact_revision.0) != (revision, theirs.compact_revision) {
+            return Err(EtcdError::Compacted.into());
+        }
+        // Compat: the hash of a store without keys depends on the progress of its compaction.
+        let count = pb::RangeRequest { range_end: vec![0].into(), ..probe(revision) };
+        if own.hash != theirs.hash
+            && (self.reader.range(&count)?.count > 0 || link.range(count).await?.count > 0)
+        {
+            return Err(FollowError::Diverged(format!(
+                "revision {revision} has the hash {} here, and {} in the source",
+                own.hash, theirs.hash
+            )));
+        }
+        self.compared_revision.fetch_max(revision, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+pub(crate) fn foreign_write(revision: i64) -> FollowError {
+    FollowError::Diverged(format!(
+        "the source has another change at revision {revision}: a client has written to it, a lease \
+         has expired in it, or it was restored"
+    ))
+}

@@ -1,0 +1,89 @@
+//! The errors of this crate.
+
+use proto::status::EtcdError;
+use tonic::Status;
+
+/// The result of an operation that involves the source.
+pub type Result<T = ()> = std::result::Result<T, FollowError>;
+
+/// The reason why an operation that involves the source failed.
+#[derive(Debug, thiserror::Error)]
+pub enum FollowError {
+    /// The other cluster has rejected a call, or has not responded.
+    #[error("{}", describe(.0))]
+    Source(#[from] Status),
+    /// This cluster has rejected a call, or has not responded.
+    #[error("{0}")]
+    Local(EtcdError),
+    /// A condition of the operation does not hold.
+    #[error("{0}")]
+    Rejected(String),
+    /// The two clusters have different histories. Trying again does not help.
+    #[error("{0}")]
+    Diverged(String),
+}
+
+impl FollowError {
+    /// Returns the error as a client would get it from etcd, unless it is about the link itself.
+    pub fn etcd_error(&self) -> Option<EtcdError> {
+        match self {
+            Self::Source(status) if !lacks_rights(status) => {
+                EtcdError::from_message(status.message())
+            }
+            Self::Local(error) => Some(*error),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn is(&self, error: EtcdError) -> bool {
+        self.etcd_error() == Some(error)
+    }
+}
+
+impl From<EtcdError> for FollowError {
+    fn from(error: EtcdError) -> Self {
+        Self::Local(error)
+    }
+}
+
+impl From<store::ReadError> for FollowError {
+    fn from(error: store::ReadError) -> Self {
+        error.to_etcd_error().map_or_else(|| Self::Rejected(error.to_string()), Self::Local)
+    }
+}
+
+pub(crate) fn reject<T>(reason: impl Into<String>) -> Result<T> {
+    Err(FollowError::Rejected(reason.into()))
+}
+
+/// Treats one error as a success without a value.
+pub(crate) fn tolerate<T>(expected: EtcdError, result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is(expected) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Compat: older releases of etcd give some of these errors another prefix and no status code.
+pub(crate) fn lacks_rights(status: &Status) -> bool {
+    [
+        "permission denied",
+        "user name is empty",
+        "invalid auth token",
+        "authentication failed",
+        "auth store is old",
+    ]
+    .iter()
+    .any(|text| status.message().contains(text))
+}
+
+fn describe(status: &Status) -> String {
+    let message = status.message();
+    match lacks_rights(status) {
+        true => format!(
+            "the source needs an account with the root role, from --follow-user or \
+             --follow-cert: {message}"
+        ),
+        false => format!("a call to the source failed: {message}"),
+    }
+}

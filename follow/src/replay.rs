@@ -1,0 +1,98 @@
+//! Keeps the source current after a switch, by writing each revision to it.
+//!
+//! Invariant: the replay stores no position. It continues from the source's revision, after it has
+//! checked that this revision is its own.
+
+use std::collections::BTreeSet;
+
+use prost::Message as _;
+use proto::admin::FollowState;
+use proto::mvccpb::KeyValue;
+use proto::status::EtcdError;
+use store::{EventLimits, LeaseId, Revision, RevisionEvents};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::compare::foreign_write;
+use crate::error::{FollowError, Result};
+use crate::follower::{Follower, is_same_period};
+use crate::link::StoreLink;
+
+const READ_LIMITS: EventLimits = EventLimits { revisions_max: 64, bytes_max: 1 << 20 };
+/// The election timeouts for which the fence stays after a switch, to stop writes on their way.
+const FENCE_TIMEOUTS: u32 = 3;
+
+impl Follower {
+    /// Replays revisions until that fails.
+    pub(crate) async fn replay_revisions(&self, period: &FollowState) -> Result {
+        if period.keeps_fence {
+            sleep(FENCE_TIMEOUTS * self.settings.election_timeout).await;
+            let release =
+                |next: &mut FollowState| (next.keeps_fence, next.epoch) = (false, next.epoch + 1);
+            return self.advance(period, release).await.map(drop);
+        }
+        self.lift_old_fences(&self.current_link().await?.0, period).await?;
+        loop {
+            let (link, mut replayed) = self.current_link().await?;
+            self.check_replayed(&link, replayed).await?;
+            self.push_leases(&link, period).await?;
+            let mut leases = link.leases().await?;
+            let end = Instant::now() + self.settings.election_timeout;
+            while Instant::now() < end
+                && timeout_at(end, self.until(|| self.revision() > replayed)).await.is_ok()
+            {
+                let revisions =
+                    self.reader.events(Revision(replayed + 1), Revision(i64::MAX), READ_LIMITS)?;
+                // Order: after a switch back, the store has revisions that came from the source.
+                if !is_same_period(period, &self.state()) {
+                    return Ok(());
+                }
+                for revision in revisions {
+                    self.replay(&link, &revision, &mut leases).await?;
+                    replayed = revision.revision.0;
+                }
+            }
+            self.problems.lock().remove("copy");
+        }
+    }
+
+    /// Checks that the source's newest revision came from this cluster.
+    pub(crate) async fn check_replayed(&self, link: &StoreLink, revision: i64) -> Result {
+        self.member.read_index().await?;
+        if revision > self.revision() {
+            return Err(foreign_write(revision));
+        }
+        let compacted = self.reader.compacted_revision().0;
+        if revision < compacted && link.header().await?.revision < compacted {
+            return Err(FollowError::Diverged(format!(
+                "the source is at revision {revision}, but this cluster is compacted at {compacted}"
+            )));
+        }
+        self.compare_revision(link, revision).await
+    }
+
+    async fn replay(
+        &self,
+        link: &StoreLink,
+        events: &RevisionEvents,
+        leases: &mut BTreeSet<i64>,
+    ) -> Result {
+        let changes = events.events.iter().map(|event| KeyValue::decode(event.kv.clone()));
+        let changes = Vec::from_iter(changes.map(|kv| kv.expect("the store has parsed the row")));
+        for kv in &changes {
+            if kv.lease != 0 && leases.insert(kv.lease) {
+                link.grant(
+                    kv.lease,
+                    self.reader.lease(LeaseId(kv.lease)).map_or(0, |it| it.granted_ttl_s),
+                )
+                .await?;
+            }
+        }
+        let expected = events.revision.0;
+        match link.write_revision(&changes).await? {
+            (true, revision) if revision == expected => Ok(()),
+            // An earlier leader may have written it. The next attempt checks that.
+            (false, revision) if revision >= expected => Err(EtcdError::FollowStateChanged.into()),
+            _ => Err(foreign_write(expected)),
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Writes one revision to another cluster through etcd's API, within etcd's default limits.
+//!
+//! Invariant: the changes keep their order, which `HashKV` covers.
+
+use bytes::Bytes;
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use proto::etcdserverpb::request_op::Request;
+use proto::mvccpb::KeyValue;
+
+use crate::error::Result;
+use crate::link::{StoreLink, probe};
+
+/// The operations on one level of a transaction. Compat: etcd limits the sum over all levels to
+/// 128.
+const LEVEL_OPERATIONS_MAX: usize = 32;
+
+impl StoreLink {
+    /// Writes the changes of a revision to a cluster that is at the revision before it. A deletion
+    /// has version 0.
+    ///
+    /// Returns whether they were written, which they are not a second time, and the cluster's
+    /// revision.
+    pub async fn write_revision(&self, changes: &[KeyValue]) -> Result<(bool, i64)> {
+        if let Some(id) = self.find_ended_lease(changes).await? {
+            let response: pb::LeaseRevokeResponse =
+                self.call("Lease/LeaseRevoke", pb::LeaseRevokeRequest { id }).await?;
+            return Ok((true, response.header.unwrap_or_default().revision));
+        }
+        let mut success = self.choose_operations(changes).await?;
+        while success.len() > LEVEL_OPERATIONS_MAX {
+            let nest = |part: &[_]| {
+                Request::RequestTxn(pb::TxnRequest { success: part.to_vec(), ..Default::default() })
+            };
+            success = success.chunks(LEVEL_OPERATIONS_MAX).map(nest).map(operation).collect();
+        }
+        let request =
+            pb::TxnRequest { compare: not_written_yet(changes), success, failure: Vec::new() };
+        let response: pb::TxnResponse = self.call("KV/Txn", request).await?;
+        Ok((response.succeeded, response.header.unwrap_or_default().revision))
+    }
+
+    /// Returns the lease whose end made a revision that is too large for one request.
+    async fn find_ended_lease(&self, changes: &[KeyValue]) -> Result<Option<i64>> {
+        let bytes: usize = changes.iter().map(|kv| kv.key.len() + 8).sum();
+        if bytes < 1 << 20 || changes.iter().any(|kv| kv.version > 0) {
+            return Ok(None);
+        }
+        let first = self
+            .range(pb::RangeRequest { key: changes[0].key.clone(), ..Default::default() })
+            .await?;
+        let Some(id) = first.kvs.first().map(|kv| kv.lease).filter(|id| *id != 0) else {
+            return Ok(None);
+        };
+        let mut keys = self.lease(id, true).await?.keys;
+        keys.sort_unstable();
+        Ok(keys.iter().eq(changes.iter().map(|kv| &kv.key)).then_some(id))
+    }
+
+    /// Returns one operation for each change, except that many deletions of adjacent keys become
+    /// one range.
+    async fn choose_operations(&self, changes: &[KeyValue]) -> Result<Vec<pb::RequestOp>> {
+        let mut runs = Vec::from_iter(
+            changes.chunk_by(|a, b| a.version == 0 && b.version == 0 && a.key < b.key).rev(),
+        );
+        let put_keys = Vec::from_iter(changes.iter().filter(|kv| kv.version > 0).map(|kv| &kv.key));
+        let mut operations = Vec::new();
+        while let Some(run) = runs.pop() {
+            if run.len() <= 4 * LEVEL_OPERATIONS_MAX {
+                operations.extend(run.iter().map(single_change).map(operation));
+                continue;
+            }
+            let (key, range_end) =
+                (run[0].key.clone(), Bytes::from([&run[run.len() - 1].key[..], &[0]].concat()));
+            let has_put = put_keys.iter().any(|put| (&key..&range_end).contains(put));
+            let count =
+                pb::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..probe(0) };
+            if !has_put && self.range(count).await?.count == run.len() as i64 {
+                operations.push(operation(Request::RequestDeleteRange(pb::DeleteRangeRequest {
+                    key,
+                    range_end,
+                    prev_kv: false,
+                })));
+            } else {
+                let (first, second) = run.split_at(run.len() / 2);
+                runs.extend([second, first]);
+            }
+        }
+        Ok(operations)
+    }
+}
+
+fn operation(request: Request) -> pb::RequestOp {
+    pb::RequestOp { request: Some(request) }
+}
+
+fn single_change(kv: &KeyValue) -> Request {
+    let KeyValue { key, value, lease, .. } = kv.clone();
+    match kv.version {
+        0 => Request::RequestDeleteRange(pb::DeleteRangeRequest { key, ..Default::default() }),
+        _ => Request::RequestPut(pb::PutRequest { key, value, lease, ..Default::default() }),
+    }
+}
+
+/// Returns conditions that hold before the changes, and not after them. A key that existed before
+/// is preferred, because a new key can be missing again later.
+fn not_written_yet(changes: &[KeyValue]) -> Vec<pb::Compare> {
+    let Some(kv) = changes.iter().find(|kv| kv.version != 1).or(changes.first()) else {
+        return Vec::new();
+    };
+    let modified = |result: CompareResult, revision| pb::Compare {
+        key: kv.key.clone(),
+        result: result.into(),
+        target: CompareTarget::Mod.into(),
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Default::default()
+    };
+    let exists = (kv.version != 1).then(|| modified(CompareResult::Greater, 0));
+    exists.into_iter().chain([modified(CompareResult::Less, kv.mod_revision)]).collect()
+}

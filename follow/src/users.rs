@@ -1,0 +1,141 @@
+//! Keeps users and roles equal. Until the move is finished, the source applies each change first.
+//!
+//! No call returns the hash of a password, so a change that bypassed this cluster needs a snapshot.
+
+use std::collections::BTreeMap;
+
+use proto::admin::FollowState;
+use proto::archive::AuthStatus;
+use proto::authpb::Permission;
+use proto::etcdserverpb as pb;
+use proto::log::MirroredUsers;
+use proto::log::command::Request;
+use proto::log::mirror::Part;
+use proto::status::EtcdError;
+use store::auth::{AuthState, ROOT};
+use tonic::Code;
+
+use crate::error::{FollowError, Result, reject};
+use crate::follower::Follower;
+use crate::link::StoreLink;
+
+/// The users with their roles, and the roles with their permissions.
+#[derive(Debug, Default, PartialEq)]
+pub struct UserListing {
+    users: BTreeMap<String, Vec<String>>,
+    /// Releases differ in how they report the permissions of the root role, so those are left out.
+    roles: BTreeMap<String, Vec<Permission>>,
+}
+
+impl UserListing {
+    fn from_state(auth: &AuthState) -> Self {
+        let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
+        let mut listing = Self {
+            users: auth.users().map(|it| (text(&it.name), it.roles.clone())).collect(),
+            roles: auth.roles().map(|it| (text(&it.name), it.key_permission.clone())).collect(),
+        };
+        listing.roles.entry(ROOT.to_owned()).and_modify(Vec::clear);
+        listing
+    }
+}
+
+impl StoreLink {
+    /// Lists all users and roles.
+    pub async fn users(&self) -> Result<UserListing> {
+        let mut listing = UserListing::default();
+        for name in self.call::<pb::AuthUserListResponse>("Auth/UserList", ()).await?.users {
+            let user: pb::AuthUserGetResponse =
+                self.call("Auth/UserGet", pb::AuthUserGetRequest { name: name.clone() }).await?;
+            listing.users.insert(name, user.roles);
+        }
+        for name in self.call::<pb::AuthRoleListResponse>("Auth/RoleList", ()).await?.roles {
+            let role: pb::AuthRoleGetResponse =
+                self.call("Auth/RoleGet", pb::AuthRoleGetRequest { role: name.clone() }).await?;
+            listing.roles.insert(name, role.perm);
+        }
+        listing.roles.entry(ROOT.to_owned()).and_modify(Vec::clear);
+        Ok(listing)
+    }
+
+    /// Returns `None` for etcd 3.4, which lacks the call.
+    async fn auth_status(&self) -> Result<Option<AuthStatus>> {
+        match self.call::<pb::AuthStatusResponse>("Auth/AuthStatus", ()).await {
+            Err(FollowError::Source(status)) if status.code() == Code::Unimplemented => Ok(None),
+            response => response.map(|it| {
+                Some(AuthStatus { enabled: it.enabled, revision: it.auth_revision.max(1) })
+            }),
+        }
+    }
+
+    pub(crate) async fn change_users(&self, request: Request) -> Result {
+        match request {
+            Request::AuthEnable(it) => self.call("Auth/AuthEnable", it).await,
+            Request::AuthDisable(it) => self.call("Auth/AuthDisable", it).await,
+            Request::AuthUserAdd(it) => self.call("Auth/UserAdd", it).await,
+            Request::AuthUserDelete(it) => self.call("Auth/UserDelete", it).await,
+            // Compat: etcd 3.4 would ignore a hash, and accept the empty password from then on.
+            Request::AuthUserChangePassword(it)
+                if it.password.is_empty() && self.auth_status().await?.is_none() =>
+            {
+                reject("etcd 3.4 needs the new password, and not its hash")
+            }
+            Request::AuthUserChangePassword(it) => self.call("Auth/UserChangePassword", it).await,
+            Request::AuthUserGrantRole(it) => self.call("Auth/UserGrantRole", it).await,
+            Request::AuthUserRevokeRole(it) => self.call("Auth/UserRevokeRole", it).await,
+            Request::AuthRoleAdd(it) => self.call("Auth/RoleAdd", it).await,
+            Request::AuthRoleDelete(it) => self.call("Auth/RoleDelete", it).await,
+            Request::AuthRoleGrantPermission(it) => self.call("Auth/RoleGrantPermission", it).await,
+            Request::AuthRoleRevokePermission(it) => {
+                self.call("Auth/RoleRevokePermission", it).await
+            }
+            _ => reject("this call cannot be forwarded to the source"),
+        }
+    }
+}
+
+impl Follower {
+    pub(crate) fn auth_status(&self) -> AuthStatus {
+        let auth = self.reader.auth();
+        AuthStatus { enabled: auth.enabled(), revision: auth.revision() }
+    }
+
+    /// Returns whether the users differ, or `None` if only a snapshot can tell whether their
+    /// passwords do.
+    pub(crate) async fn users_differ(&self, link: &StoreLink) -> Result<Option<bool>> {
+        if let Some(status) = link.auth_status().await? {
+            return Ok(Some(status != self.auth_status()));
+        }
+        let (theirs, own) = (link.users().await?, self.reader.auth());
+        let differs = theirs != UserListing::from_state(&own);
+        if differs || theirs.users.is_empty() {
+            return Ok(Some(differs));
+        }
+        let was_enabled = !own.enabled()
+            && !link
+                .call::<()>("Auth/Authenticate", ())
+                .await
+                .is_err_and(|it| it.is(EtcdError::AuthNotEnabled));
+        Ok(was_enabled.then_some(true))
+    }
+
+    /// Copies the users if they differ, or with `if_unsure` also if they might.
+    pub(crate) async fn copy_users(
+        &self,
+        link: &StoreLink,
+        state: &FollowState,
+        if_unsure: bool,
+    ) -> Result {
+        let replaces = Some(self.auth_status());
+        let mut differs = self.users_differ(link).await?;
+        if differs == Some(true) {
+            // A member that has forwarded a change is about to apply it here.
+            tokio::time::sleep(self.settings.election_timeout).await;
+            differs = self.users_differ(link).await?;
+        }
+        if !differs.unwrap_or(if_unsure) || replaces != Some(self.auth_status()) {
+            return Ok(());
+        }
+        let users = self.source()?.dialer.snapshot(link).await?.users;
+        self.mirror(state, Part::Users(MirroredUsers { replaces, ..users })).await
+    }
+}

@@ -1,0 +1,145 @@
+//! Three members of Engram that follow three members of etcd, with mutual TLS and users.
+//!
+//! Proxies carry Engram's peer connections and its connections to etcd.
+
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+use proto::admin::follow_request::Action;
+use proto::admin::{FollowRequest, FollowResponse};
+use proto::etcdserverpb as pb;
+use services::admin::admin_client::AdminClient;
+use services::etcdserverpb::auth_client::AuthClient;
+use services::etcdserverpb::kv_client::KvClient;
+
+use super::peer_proxies::PeerProxies;
+use super::site::Site;
+use super::traffic::write_through_all;
+use crate::access::ClientAccess;
+use crate::process::{Member, free_ports};
+use crate::rounds::client;
+use crate::trust::Trust;
+
+/// The positions of each cluster's members.
+pub(super) const ENGRAM: Range<usize> = 0..3;
+pub(super) const ETCD: Range<usize> = 3..6;
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+
+pub(super) struct MoveRig {
+    pub(super) members: Vec<Member>,
+    pub(super) sites: Vec<Site>,
+    pub(super) proxies: PeerProxies,
+}
+
+impl MoveRig {
+    /// Starts etcd and fills it, and then starts Engram without waiting for it.
+    pub(super) async fn start(engram: &Path, etcd: &Path, folder: &Path) -> Result<Self> {
+        let tls = write_credentials(folder)?.client_config()?;
+        let (clients, peers, proxied) = (free_ports(6)?, free_ports(6)?, free_ports(6)?);
+        let pairs = ENGRAM
+            .map(|at| (proxied[at], peers[at]))
+            .chain(ETCD.map(|at| (proxied[at], clients[at])));
+        let mut rig = Self {
+            members: Vec::new(),
+            sites: Vec::new(),
+            proxies: PeerProxies::open(&Vec::from_iter(pairs)).await?,
+        };
+        let source =
+            Vec::from_iter(ETCD.map(|at| format!("https://127.0.0.1:{}", proxied[at]))).join(",");
+        let follow = format!(
+            "server --follow={source} --forward-writes --follow-cacert=DIR/cert.pem \
+             --follow-cert=DIR/cert.pem --follow-key=DIR/key.pem --follow-user=mover \
+             --follow-password-file=DIR/password --follow-compare-interval=5s"
+        );
+        for (group, program, first, advertised) in
+            [(ENGRAM, engram, &*follow, &proxied), (ETCD, etcd, "--bcrypt-cost=4", &peers)]
+        {
+            let peer = |at: usize| format!("http://127.0.0.1:{}", advertised[at]);
+            let founders =
+                Vec::from_iter(group.clone().map(|at| format!("m{at}={}", peer(at)))).join(",");
+            for at in group {
+                let (name, url) = (format!("m{at}"), format!("https://127.0.0.1:{}", clients[at]));
+                let line = format!(
+                    "{first} --name={name} --data-dir=DIR/{name} --initial-cluster={founders} \
+                     --listen-client-urls={url} --advertise-client-urls={url} \
+                     --listen-peer-urls=http://127.0.0.1:{} --initial-advertise-peer-urls={} \
+                     --cert-file=DIR/cert.pem --key-file=DIR/key.pem --client-cert-auth \
+                     --trusted-ca-file=DIR/cert.pem",
+                    peers[at],
+                    peer(at)
+                );
+                let arguments = line
+                    .split(' ')
+                    .map(|it| it.replace("DIR", &folder.to_string_lossy()))
+                    .collect();
+                rig.members.push(Member::new(
+                    program.to_owned(),
+                    arguments,
+                    folder.join(format!("{name}.log")),
+                    url.clone(),
+                ));
+                rig.sites.push(Site { name, access: ClientAccess::with_tls(&url, tls.clone()) });
+            }
+        }
+        ETCD.into_iter().try_for_each(|at| rig.start_member(at))?;
+        rig.fill_source().await?;
+        ENGRAM.into_iter().try_for_each(|at| rig.start_member(at))?;
+        Ok(rig)
+    }
+
+    pub(super) fn start_member(&mut self, at: usize) -> Result<()> {
+        self.members[at].start()?;
+        self.proxies.set_pid(at, self.members[at].pid());
+        Ok(())
+    }
+
+    async fn fill_source(&self) -> Result<()> {
+        write_through_all(&self.sites[ETCD], "first").await?;
+        let channel = self.sites[ETCD.start].access.dial().await?;
+        let (mut kv, mut auth) = (KvClient::new(channel.clone()), AuthClient::new(channel));
+        for number in 0..30 {
+            client::write(&mut kv, &format!("old{}", number % 20), "v".repeat(100_000)).await?;
+        }
+        kv.compact(pb::CompactionRequest { revision: 28, physical: false }).await?;
+        auth.role_add(pb::AuthRoleAddRequest { name: "root".into() }).await?;
+        for name in ["root", "mover"] {
+            auth.user_add(pb::AuthUserAddRequest {
+                name: name.into(),
+                password: "secret".into(),
+                ..Default::default()
+            })
+            .await?;
+            auth.user_grant_role(pb::AuthUserGrantRoleRequest {
+                user: name.into(),
+                role: "root".into(),
+            })
+            .await?;
+        }
+        Ok(auth.auth_enable(pb::AuthEnableRequest {}).await.map(drop)?)
+    }
+}
+
+/// Writes the follower's password, and one certificate for the servers and for the user root.
+fn write_credentials(folder: &Path) -> Result<Trust> {
+    let (key, mut parameters) =
+        (rcgen::KeyPair::generate()?, rcgen::CertificateParams::new(["127.0.0.1".to_owned()])?);
+    parameters.distinguished_name.push(rcgen::DnType::CommonName, "root");
+    let (cert_file, key_file) = (folder.join("cert.pem"), folder.join("key.pem"));
+    std::fs::write(&cert_file, parameters.self_signed(&key)?.pem())?;
+    std::fs::write(&key_file, key.serialize_pem())?;
+    std::fs::write(folder.join("password"), "secret\n")?;
+    Ok(Trust {
+        cacert: Some(cert_file.clone()),
+        identity: Some((cert_file, key_file)),
+        skip_verify: false,
+    })
+}
+
+pub(super) async fn command(site: &Site, action: Action) -> Result<FollowResponse> {
+    let mut admin = AdminClient::new(site.access.dial().await?);
+    let call = admin.follow(FollowRequest { action: action.into(), force: false });
+    let response = tokio::time::timeout(COMMAND_TIMEOUT, call).await?;
+    Ok(response.map_err(|status| anyhow!("{action:?}: {}", status.message()))?.into_inner())
+}

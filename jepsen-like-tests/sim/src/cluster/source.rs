@@ -1,0 +1,129 @@
+//! A second simulated cluster that the first one follows, and the links to it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use follow::{FollowError, SourceDialer, SourceSnapshot, StoreLink};
+use parking_lot::Mutex;
+use prost::Message as _;
+use proto::log::SourceRow;
+use proto::mvccpb::{Event, KeyValue};
+use services::admin::admin_client::AdminClient;
+use store::StorageError;
+use tonic::Status;
+use tower::ServiceExt as _;
+
+use super::{SimCluster, SimProcess};
+use crate::clock;
+use crate::observer::Observer;
+use crate::plan::SimPlan;
+use crate::random::Dice;
+use crate::world::SimWorld;
+
+pub(super) const FLAGS: &str = "--follow=source --forward-writes --follow-compare-interval=3s";
+
+pub(crate) struct SimSource {
+    pub(crate) cluster: Arc<SimCluster>,
+    /// The share of requests, and of responses, that are lost.
+    pub(crate) lost_per_mille: AtomicU32,
+    endpoints: Vec<String>,
+    dice: Mutex<Dice>,
+}
+
+impl SimSource {
+    pub(super) fn new(world: &SimWorld, plan: &SimPlan) -> Arc<Self> {
+        let mut own = SimWorld::new(!world.seed, None, world.trace.clone());
+        own.findings = world.findings.clone();
+        let plan = SimPlan { moves: false, distance_max_ms: 0, ..plan.clone() };
+        Arc::new(Self {
+            cluster: Arc::new(SimCluster::new(&Arc::new(own), &plan)),
+            lost_per_mille: 0.into(),
+            endpoints: (0..plan.members).map(|member| member.to_string()).collect(),
+            dice: Mutex::new(world.dice("links to the source")),
+        })
+    }
+
+    pub(super) fn dialer(self: &Arc<Self>, caller: &Arc<Observer>) -> Box<dyn SourceDialer> {
+        Box::new(SimDialer { source: Arc::clone(self), caller: Arc::clone(caller) })
+    }
+
+    /// Carries a message. It can arrive after its sender has died.
+    async fn carry(&self, from: &Observer, to: &Observer) -> Result<(), &'static str> {
+        let lost_per_mille = self.lost_per_mille.load(Ordering::Relaxed);
+        let is_lost = from.is_dead() || self.dice.lock().chance(lost_per_mille);
+        let is_late = self.dice.lock().chance(lost_per_mille);
+        let latency = self.dice.lock().millis(1, if is_late { 2_500 } else { 3 });
+        clock::pass(latency).await;
+        if is_lost || to.is_dead() { Err("the connection broke") } else { Ok(()) }
+    }
+}
+
+impl SimProcess {
+    pub(crate) fn admin(&self) -> AdminClient<server::ClientService> {
+        AdminClient::new(self.root.clone())
+    }
+}
+
+#[derive(Clone)]
+struct SimDialer {
+    source: Arc<SimSource>,
+    caller: Arc<Observer>,
+}
+
+#[tonic::async_trait]
+impl SourceDialer for SimDialer {
+    fn endpoints(&self) -> &[String] {
+        &self.source.endpoints
+    }
+
+    async fn dial(&self, endpoint: &str) -> follow::Result<StoreLink> {
+        let process = self.source.cluster.process(endpoint.parse().expect("a number"));
+        let (process, dialer) =
+            (process.ok_or_else(|| Status::unavailable("it is down"))?, self.clone());
+        Ok(StoreLink::new(tower::service_fn(move |request| {
+            let (Self { source, caller }, process) = (dialer.clone(), Arc::clone(&process));
+            // A request that has been sent cannot be taken back.
+            let call = tokio::spawn(async move {
+                source.carry(&caller, &process.observer).await?;
+                let Ok(response) = process.root.clone().oneshot(request).await;
+                source.carry(&process.observer, &caller).await.map(|()| response)
+            });
+            async { call.await.unwrap_or(Err("the call has panicked")) }
+        })))
+    }
+
+    /// The Snapshot call needs a thread, so this reads the most advanced member instead.
+    async fn snapshot(&self, _: &StoreLink) -> follow::Result<SourceSnapshot> {
+        let cluster = &self.source.cluster;
+        let newest = (0..cluster.size())
+            .filter_map(|it| cluster.process(it))
+            .max_by_key(|it| it.reader().applied_index());
+        let mut rows = Vec::new();
+        let head = newest
+            .ok_or_else(|| Status::unavailable("it is down"))?
+            .reader()
+            .export::<StorageError>(&mut |name, row| {
+                let number = |at| i64::from_be_bytes(name[at..at + 8].try_into().expect("8 bytes"));
+                let kv =
+                    KeyValue { mod_revision: number(0), ..KeyValue::decode(row).expect("a row") };
+                let event = Event { r#type: (kv.version == 0).into(), kv: Some(kv), prev_kv: None };
+                rows.push(Ok(SourceRow { event: Some(event), sub_revision: number(9) as u32 }));
+                Ok(())
+            });
+        let compacted = head.map_err(|error| Status::unavailable(error.to_string()))?.compacted.0;
+        Ok(SourceSnapshot {
+            compacted,
+            users: Default::default(),
+            rows: Box::pin(futures::stream::iter(rows)),
+        })
+    }
+
+    async fn metrics(
+        &self,
+        _: &str,
+        _: [(&str, &str); 3],
+    ) -> follow::Result<[BTreeMap<String, f64>; 3]> {
+        Err(FollowError::Rejected("the simulation serves no metrics".to_owned()))
+    }
+}

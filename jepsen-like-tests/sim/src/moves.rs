@@ -1,0 +1,114 @@
+//! Switches between a cluster and its source again and again, while both have faults.
+//!
+//! Invariants checked: the clients see one store, and both clusters end with the same history. The
+//! source may diverge only after a switch, and only if it has short leases that can expire in it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use proto::admin::follow_request::Action;
+use proto::admin::follow_state::Phase;
+use proto::admin::{FollowRequest, FollowState};
+use tokio::time::{Instant, timeout};
+
+use crate::clock;
+use crate::cluster::SimCluster;
+use crate::faults::Nemesis;
+use crate::plan::SimPlan;
+use crate::random::Dice;
+use crate::verdict::{LIVENESS_TIMEOUT, write_through};
+
+/// Runs the source, its faults and the operator for the time of the faults.
+pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
+    let Some(source) = &cluster.source else { return };
+    cluster.world.leases.lock().has_source = true;
+    let mut dice = cluster.world.dice("moves");
+    source.lost_per_mille.store(1000, Ordering::Relaxed);
+    source.cluster.start(&source.cluster.members()).await;
+    write_through(&source.cluster, 0, Instant::now() + LIVENESS_TIMEOUT).await;
+    source.lost_per_mille.store(*dice.pick(&[0, 0, 2, 10]), Ordering::Relaxed);
+    let (mut nemesis, has_faults) = (Nemesis::new(&source.cluster, plan), dice.chance(400));
+    let faults = async {
+        if has_faults {
+            nemesis.inject_faults().await;
+            nemesis.heal().await;
+        }
+    };
+    let switches = timeout(plan.chaos, async {
+        loop {
+            let action = *dice.pick(&[Action::Switch, Action::SwitchBack]);
+            drop(tokio::join!(request(cluster, action, &mut dice), interrupt_switch(cluster)));
+        }
+    });
+    let _ = tokio::join!(faults, switches);
+    source.lost_per_mille.store(0, Ordering::Relaxed);
+    cluster.network.restore_all_links();
+}
+
+/// Cuts off a member in the middle of some switches, which are too short for random faults to hit.
+async fn interrupt_switch(cluster: &SimCluster) {
+    let mut dice = cluster.world.dice(&format!("interruption {}", cluster.world.moment()));
+    for _ in 0..dice.below(3) / 2 * 200 {
+        clock::pass(dice.millis(5, 15)).await;
+        if state(cluster).phase().before_switch().is_some() {
+            let member = dice.below(cluster.size());
+            for is_cut in [true, false] {
+                for other in (0..cluster.size()).filter(|other| *other != member) {
+                    cluster.network.set_cut(member, other, is_cut);
+                    cluster.network.set_cut(other, member, is_cut);
+                }
+                clock::pass(dice.millis(500, 6_000) * u32::from(is_cut)).await;
+            }
+            return;
+        }
+    }
+}
+
+async fn request(cluster: &SimCluster, action: Action, dice: &mut Dice) -> Result<(), String> {
+    clock::pass(dice.millis(10, 1_000)).await;
+    let process = cluster.process(dice.below(cluster.size())).ok_or("the member is down")?;
+    let (mut admin, request) =
+        (process.admin(), FollowRequest { action: action.into(), force: true });
+    let response = process
+        .await_response(LIVENESS_TIMEOUT, admin.follow(request))
+        .await
+        .ok_or("no response")?;
+    let pause_us = response.map(|it| it.get_ref().pause_us).map_err(|it| it.message().to_owned());
+    cluster.world.note(format_args!("move {action:?}: {pause_us:?}"));
+    pause_us.map(drop)
+}
+
+fn state(cluster: &SimCluster) -> FollowState {
+    let states =
+        (0..cluster.size()).filter_map(|it| Some(cluster.process(it)?.reader().follow_state()));
+    states.max_by_key(|state| state.sequence).unwrap_or_default()
+}
+
+/// Checks that the healed clusters can switch in both directions, and finishes the move.
+pub(crate) async fn finish(cluster: &SimCluster, plan: &SimPlan) {
+    let Some(source) = &cluster.source else { return };
+    let (world, mut dice) = (&cluster.world, cluster.world.dice("end of the move"));
+    for action in [Action::Switch, Action::SwitchBack, Action::Switch, Action::Finish] {
+        let deadline = Instant::now() + 4 * LIVENESS_TIMEOUT;
+        while let Err(error) = request(cluster, action, &mut dice).await {
+            let state = state(cluster);
+            if action == Action::SwitchBack
+                && plan.holders > 0
+                && state.phase() == Phase::Primary
+                && !state.alarm.is_empty()
+            {
+                break;
+            }
+            if Instant::now() > deadline {
+                return world
+                    .report(format_args!("{action:?} keeps failing in {state:?}: {error}"));
+            }
+        }
+        let is_intact = action == Action::SwitchBack && state(cluster).alarm.is_empty();
+        let (own, theirs) =
+            (world.ledger.lock().changes(), source.cluster.world.ledger.lock().changes());
+        if is_intact && !theirs.starts_with(&own) {
+            world.report(format_args!("the source has another history after the switch back"));
+        }
+    }
+}

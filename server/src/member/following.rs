@@ -1,0 +1,125 @@
+//! Connects a member to the crate `follow`, which is in charge while the cluster has a source.
+
+use std::sync::{Arc, Weak};
+
+use follow::{FollowError, Follower, FollowerSettings, LocalMember, SourceDialer};
+use prost::Message;
+use proto::log::command::Request;
+use proto::log::{Mirror, mirror};
+use proto::status::EtcdError;
+use store::{HashKv, Reader, Revision};
+use tokio::sync::watch as channel;
+
+use super::Member;
+use super::error::ServeError;
+use crate::config::ServerConfig;
+
+pub(super) fn new_follower(
+    member: &Weak<Member>,
+    config: &ServerConfig,
+    cluster_id: u64,
+    reader: &Reader,
+) -> Follower {
+    let settings = FollowerSettings {
+        cluster_id,
+        has_source: !config.follow.endpoints.is_empty(),
+        has_credentials: config.follow.has_credentials(),
+        forwards_writes: config.follow.forwards_writes,
+        compare_interval: config.follow.compare_interval,
+        election_timeout: config.election_timeout,
+        request_timeout: config.request_timeout(),
+    };
+    Follower::new(settings, reader.clone(), Box::new(FollowingMember(member.clone())))
+}
+
+impl Member {
+    /// Starts the tasks that a cluster with a source needs. `dialer` is `None` without `--follow`.
+    pub fn start_following(self: &Arc<Self>, dialer: Option<Box<dyn SourceDialer>>) {
+        if let Some(dialer) = dialer {
+            self.follower.set_dialer(dialer);
+        }
+        let (member, mut stopped) = (Arc::clone(self), self.stopped());
+        tokio::spawn(async move {
+            let ended = async {
+                drop(stopped.wait_for(|stopped| *stopped).await);
+                // The forwarded writes in flight wait for their revisions to be copied.
+                member.traffic.drained().await;
+            };
+            tokio::select! {
+            biased;
+            () = ended => {}
+            () = Box::pin(member.follower.run()) => {}
+            }
+        });
+    }
+
+    /// Serves a method of the Lease service that changes no key, in the cluster that times the
+    /// leases.
+    pub(crate) async fn call_leases<
+        R: Message + Default + 'static,
+        F: Future<Output = Result<R, ServeError>>,
+    >(
+        &self,
+        method: &str,
+        request: impl Message + Copy + 'static,
+        serve_locally: impl Fn() -> F,
+    ) -> Result<R, ServeError> {
+        if !self.follower.is_active() {
+            return serve_locally().await;
+        }
+        let serve_locally = || async { Ok(serve_locally().await?) };
+        Ok(Box::pin(self.follower.call_leases(method, request, serve_locally)).await?)
+    }
+}
+
+struct FollowingMember(Weak<Member>);
+
+impl FollowingMember {
+    fn member(&self) -> Arc<Member> {
+        self.0.upgrade().expect("the follower is a part of the member")
+    }
+}
+
+#[tonic::async_trait]
+impl LocalMember for FollowingMember {
+    fn leader_term(&self) -> Option<u64> {
+        let leadership = self.member().leadership();
+        leadership.is_leader.then_some(leadership.term)
+    }
+
+    fn has_leader(&self) -> bool {
+        self.member().leadership().leader.is_some()
+    }
+
+    fn batches(&self) -> channel::Receiver<()> {
+        self.member().publishing.batches.subscribe()
+    }
+
+    fn state_changes(&self) -> channel::Receiver<u64> {
+        self.member().auth_changes()
+    }
+
+    async fn read_index(&self) -> follow::Result {
+        Ok(self.member().read_index().await.map_err(ServeError::from)?)
+    }
+
+    async fn propose(&self, request: Request) -> follow::Result {
+        let member = self.member();
+        member.enable_controls(None).await?;
+        if let Request::Mirror(Mirror {
+            part: Some(part @ (mirror::Part::Kept(_) | mirror::Part::Events(_))),
+            ..
+        }) = &request
+            && let Err(ServeError::Etcd(EtcdError::NoSpace)) =
+                member.check_space(part.encoded_len() as u64).await
+        {
+            let reason = "the copy exceeds --quota-backend-bytes, or the free disk space";
+            return Err(FollowError::Rejected(reason.to_owned()));
+        }
+        Ok(member.propose_fenced(request, 0).await.map(drop)?)
+    }
+
+    async fn hash(&self, revision: Revision) -> follow::Result<HashKv> {
+        Ok(self.member().read_blocking(move |reader| reader.hash_kv(revision)).await?)
+    }
+}

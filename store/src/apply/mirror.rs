@@ -1,0 +1,259 @@
+//! Applies the commands that copy the state of a source (docs/adr/0030-follow-and-switch.md).
+//!
+//! Invariants: a phase accepts either the source's revisions or the clients' writes, never both. A
+//! copied revision has the same number and the same rows as in the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use prost::Message as _;
+use proto::admin::FollowState;
+use proto::admin::follow_state::Phase;
+use proto::archive::AuthStatus;
+use proto::etcdserverpb::LeaseRevokeRequest;
+use proto::log::command::Request;
+use proto::log::mirror::Part;
+use proto::log::{Mirror, MirroredLeases, MirroredUsers, SourceRow};
+use proto::mvccpb::event::EventType;
+use proto::mvccpb::{Event, KeyValue};
+use proto::status::EtcdError;
+
+use super::{CommandFailure, EntryApplier};
+use crate::controls::FOLLOW_NAME;
+use crate::engine::Space;
+use crate::format::codec;
+use crate::format::key_value::KeyValueView;
+use crate::format::layout::{first_name, put_name, role_name, tombstone_name, user_name};
+use crate::format::records::{COMPACTION_NAME, CompactionRecord, LeaseRecord};
+use crate::format::summary::{SUMMARIES_END, SUMMARY_PREFIX};
+use crate::index::{HistoryRow, KeyIndex, KeyState};
+use crate::outcome::{AuthEffect, Response};
+use crate::recent_rows::RecentRows;
+use crate::types::{LeaseId, Revision, RowRevision};
+
+/// Stands for a lease that a copied key refers to, until the lease itself is copied. A copied lease
+/// has no remaining TTL.
+const UNKNOWN_LEASE: LeaseRecord = LeaseRecord { granted_ttl_s: 60, remaining_ttl_s: 60 };
+
+type Applied<T = Response> = Result<T, CommandFailure>;
+
+impl EntryApplier {
+    /// Rejects the commands that only a primary may apply.
+    pub(super) fn check_phase(&self, request: &Request) -> Result<(), EtcdError> {
+        let phase = self.root.controls.follow.phase();
+        match request {
+            _ if phase.is_writable() => Ok(()),
+            Request::Compaction(_) if phase == Phase::Seeding => Err(EtcdError::Seeding),
+            Request::Put(_)
+            | Request::DeleteRange(_)
+            | Request::Txn(_)
+            | Request::LeaseGrant(_)
+            | Request::LeaseRevoke(_)
+            | Request::Replay(_)
+            | Request::LeaseCheckpoint(_) => Err(EtcdError::NotPrimary),
+            _ => Ok(()),
+        }
+    }
+
+    /// Replaces the record of the move, unless another change came first.
+    pub(super) fn record_follow_state(&mut self, state: &FollowState) -> Applied {
+        if state.sequence != self.root.controls.follow.sequence + 1 {
+            return Err(EtcdError::FollowStateChanged.into());
+        }
+        if state.sequence == 1 && self.root.revision > 1 {
+            return Err(EtcdError::HistoryDiffers.into());
+        }
+        self.write_follow_state(state.clone());
+        Ok(match state.promoted_revision > self.root.revision {
+            true => self.jump_to(state.promoted_revision),
+            false => Response::Controls,
+        })
+    }
+
+    fn write_follow_state(&mut self, state: FollowState) {
+        self.write_row(Space::Meta, FOLLOW_NAME, state.encode_to_vec().into());
+        self.root.controls.follow = Arc::new(state);
+    }
+
+    fn jump_to(&mut self, compacted: i64) -> Response {
+        (self.root.revision, self.root.compacted) = (compacted.max(1), compacted);
+        self.events.clear();
+        Response::Replaced
+    }
+
+    pub(super) fn mirror(&mut self, mirror: &Mirror) -> Applied {
+        let state = Arc::clone(&self.root.controls.follow);
+        let phase = state.phase();
+        match mirror.part.as_ref().filter(|_| mirror.sequence == state.sequence) {
+            Some(Part::Reset(compacted)) if phase == Phase::Seeding => {
+                self.discard_history(*compacted)
+            }
+            Some(Part::Kept(kept)) if phase == Phase::Seeding => self.copy_kept_rows(&kept.rows),
+            Some(Part::Events(part)) if phase.copies_source() => self.copy_events(&part.events),
+            Some(Part::Leases(leases)) if phase.copies_source() => self.copy_leases(leases),
+            Some(Part::Users(users)) => self.copy_users(users),
+            Some(Part::Report(report)) => {
+                self.write_follow_state(FollowState {
+                    report: Some(report.clone()),
+                    ..(*state).clone()
+                });
+                Ok(Response::Controls)
+            }
+            _ => Err(EtcdError::FollowStateChanged.into()),
+        }
+    }
+
+    fn discard_history(&mut self, compacted: i64) -> Applied {
+        if compacted < self.root.revision {
+            return Err(EtcdError::HistoryDiffers.into());
+        }
+        self.batch.delete_range(
+            Space::KeyValues,
+            first_name(0).to_vec(),
+            first_name(i64::MAX).to_vec(),
+        );
+        self.batch.delete_range(Space::Meta, SUMMARY_PREFIX, SUMMARIES_END);
+        let record = CompactionRecord { finished: compacted };
+        self.batch.put(Space::Meta, COMPACTION_NAME, codec::encode(&record));
+        self.pending.clear();
+        self.clear_quota_usage();
+        let root = &mut self.root;
+        root.leases.clone().attached_keys().for_each(|key| root.leases.attach(key, LeaseId(0)));
+        (root.index, root.history_bytes, root.finished) = (KeyIndex::new(), 0, compacted);
+        root.hashes = Arc::default();
+        root.recent_rows = Arc::new(RecentRows::new(root.engine.row_cache_bytes()));
+        Ok(self.jump_to(compacted))
+    }
+
+    fn copy_kept_rows(&mut self, rows: &[SourceRow]) -> Applied {
+        let rows = rows.iter().map(|row| {
+            let (kv, is_put) = unpack(row.event.as_ref()?)?;
+            let fits = (1..=self.root.compacted).contains(&kv.mod_revision)
+                && row.sub_revision <= RowRevision::SUB_MAX;
+            fits.then(|| (RowRevision::new(kv.mod_revision, row.sub_revision), kv, is_put))
+        });
+        let rows =
+            rows.collect::<Option<Vec<_>>>().filter(|rows| rows.is_sorted_by(|a, b| a.0 < b.0));
+        for (at, kv, is_put) in rows.ok_or(EtcdError::HistoryDiffers)? {
+            self.charge_quotas(&kv.key, if is_put { kv.key.len() + kv.value.len() } else { 0 })?;
+            let row = match is_put && !kv.key.is_empty() {
+                true => KeyValueView::from(kv).encode().0,
+                false => KeyValueView { key: &kv.key, ..KeyValueView::default() }.encode().0,
+            };
+            if is_put {
+                self.pending.push((at, row.clone()));
+                self.write_change(&put_name(at), row);
+            } else {
+                self.write_change(&tombstone_name(at), row);
+            }
+            let state = KeyState {
+                created: Revision(kv.create_revision),
+                modified: at,
+                version: kv.version,
+            };
+            self.root.index.restore(&kv.key, HistoryRow { at, state: is_put.then_some(state) });
+            let lease = self.ensure_lease(if is_put { kv.lease } else { 0 });
+            self.root.leases.attach(&kv.key, lease);
+        }
+        Ok(Response::Replaced)
+    }
+
+    /// Copies revisions into a primary, which expires only the leases that it has granted.
+    pub(super) fn replay(&mut self, events: &[Event]) -> Applied {
+        for (kv, _) in events.iter().filter_map(unpack) {
+            if kv.key.is_empty() {
+                return Err(EtcdError::EmptyKey.into());
+            }
+            if kv.lease != 0 && !self.root.leases.contains(LeaseId(kv.lease)) {
+                return Err(EtcdError::LeaseNotFound.into());
+            }
+        }
+        self.copy_events(events)
+    }
+
+    fn copy_events(&mut self, events: &[Event]) -> Applied {
+        let changes = events.iter().map(unpack).collect::<Option<Vec<_>>>();
+        let changes = changes.filter(|changes| self.continues_history(changes));
+        for (kv, is_put) in changes.ok_or(EtcdError::HistoryDiffers)? {
+            if kv.mod_revision > self.root.revision + 1 {
+                self.commit_changes();
+            }
+            if is_put {
+                let lease = self.ensure_lease(kv.lease);
+                self.write_put(&kv.key, &kv.value, lease)?;
+            } else {
+                self.write_tombstone(&kv.key)?;
+            }
+        }
+        Ok(Response::Mirrored)
+    }
+
+    /// Returns whether the changes skip neither a revision nor a version of a key.
+    fn continues_history(&self, changes: &[(&KeyValue, bool)]) -> bool {
+        let (view, mut versions) = (self.view(), BTreeMap::new());
+        let revisions = changes.chunk_by(|a, b| a.0.mod_revision == b.0.mod_revision);
+        revisions
+            .zip(self.root.revision + 1..)
+            .all(|(changes, next)| changes[0].0.mod_revision == next)
+            && changes.iter().all(|&(kv, is_put)| {
+                let before = versions.insert(&kv.key, if is_put { kv.version } else { 0 });
+                let before =
+                    before.unwrap_or_else(|| view.state(&kv.key).map_or(0, |it| it.version));
+                if is_put { before.checked_add(1) == Some(kv.version) } else { before > 0 }
+            })
+    }
+
+    fn ensure_lease(&mut self, id: i64) -> LeaseId {
+        if id != 0 && !self.root.leases.contains(LeaseId(id)) {
+            self.set_lease(LeaseId(id), UNKNOWN_LEASE);
+        }
+        LeaseId(id)
+    }
+
+    fn copy_leases(&mut self, leases: &MirroredLeases) -> Applied {
+        for lease in &leases.granted {
+            self.set_lease(
+                LeaseId(lease.id),
+                LeaseRecord { granted_ttl_s: lease.ttl_s, remaining_ttl_s: 0 },
+            );
+        }
+        for &id in &leases.ended {
+            if self.root.leases.contains(LeaseId(id))
+                && self.root.leases.keys(LeaseId(id)).is_empty()
+            {
+                self.lease_revoke(&LeaseRevokeRequest { id })?;
+            }
+        }
+        Ok(Response::Mirrored)
+    }
+
+    fn copy_users(&mut self, new: &MirroredUsers) -> Applied {
+        let (old, status) = (self.root.auth.clone(), new.status.unwrap_or_default());
+        if new.replaces != Some(AuthStatus { enabled: old.enabled, revision: old.revision }) {
+            return Err(EtcdError::FollowStateChanged.into());
+        }
+        let text = |name: &Bytes| String::from_utf8_lossy(name).into_owned();
+        for user in old.users() {
+            self.root.auth.remove_user(&text(&user.name));
+            self.delete_row(Space::Auth, &user_name(text(&user.name).as_bytes()));
+        }
+        for role in old.roles() {
+            self.root.auth.remove_role(&text(&role.name));
+            self.delete_row(Space::Auth, &role_name(text(&role.name).as_bytes()));
+        }
+        new.roles.iter().for_each(|role| self.put_role(&text(&role.name), role.clone()));
+        new.users.iter().for_each(|user| self.put_user(user.clone()));
+        (self.root.auth.enabled, self.root.auth.revision) =
+            (status.enabled, status.revision.max(1));
+        let logins = BTreeSet::from_iter(new.users.iter().map(|it| (&it.name, &it.password)));
+        let ended =
+            old.users().filter(|it| !status.enabled || !logins.contains(&(&it.name, &it.password)));
+        Ok(Response::Auth(AuthEffect::UsersEnded(ended.map(|user| text(&user.name)).collect())))
+    }
+}
+
+/// Returns the key of an event, and whether the event is a put.
+fn unpack(event: &Event) -> Option<(&KeyValue, bool)> {
+    Some((event.kv.as_ref()?, event.r#type() == EventType::Put))
+}
