@@ -7,6 +7,7 @@ use std::str::FromStr;
 
 use age::secrecy::ExposeSecret as _;
 use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
+use sha2::{Digest as _, Sha256};
 
 use crate::error::{ArchiveError, Result};
 
@@ -60,6 +61,12 @@ impl PublicKeys {
     /// Returns whether there is no key.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns a checksum that ignores the order of the keys, and is 0 without any.
+    pub(crate) fn checksum(&self) -> u32 {
+        let hashes = self.0.iter().map(Sha256::digest);
+        hashes.map(|it| u32::from_be_bytes([it[0], it[1], it[2], it[3]])).fold(0, u32::wrapping_add)
     }
 
     /// Adds a new key of the same type as the others, if there are any, and returns its private

@@ -40,6 +40,9 @@ impl Archive {
     fn inspect_listed(&self, timeline: &Timeline, verifies: bool) -> Result<Inspection> {
         let mut found = Inspection::default();
         found.check(Timeline::read_head(&self.bucket, &timeline.name), None)?;
+        if verifies && !self.keys.public().is_empty() {
+            found.check(self.cluster_keys(timeline), None)?;
+        }
         let verify = |file: &ArchiveFile| {
             let bytes = self.bucket.get(&file.path)?;
             Ok(format::decode_changes(&file.path, file.position, &bytes, &self.keys)?.0)
@@ -51,6 +54,12 @@ impl Archive {
         let mut files = timeline.changes.iter().zip(ends).peekable();
         let mut chain_end = Position::default();
         for snapshot in timeline.expected_snapshots() {
+            let is_newest =
+                timeline.head.snapshot.is_some_and(|it| it.time_ms == snapshot.position.time_ms);
+            if is_newest && (1..timeline.head.snapshot_bytes).contains(&snapshot.bytes) {
+                found.damage.push(ArchiveError::damaged(&snapshot.path, "is truncated".to_owned()));
+                continue;
+            }
             let is_intact = (!verifies && snapshot.bytes > 0)
                 || found.check(self.fetch_snapshot(&snapshot, &drop), None)?.is_some();
             let first = snapshot.position;

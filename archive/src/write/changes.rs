@@ -98,7 +98,9 @@ impl Uploader<'_> {
         {
             Some(Timeline { name, head, end, snapshots, .. }) => {
                 let snapshot = snapshots.last().map(|file| file.position);
-                (name, TimelineHead { end: Some(end), snapshot, ..head })
+                let is_same = snapshot.map(|it| it.time_ms) == head.snapshot.map(|it| it.time_ms);
+                let snapshot_bytes = if is_same { head.snapshot_bytes } else { 0 };
+                (name, TimelineHead { end: Some(end), snapshot, snapshot_bytes, ..head })
             }
             None => {
                 let (timeline, end) = (format::new_timeline_name(), buffer.end());

@@ -20,6 +20,7 @@ const CHANGES_BYTES_MIN: u64 = 256 << 20;
 /// How long a captured state waits for its changes to be uploaded.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 const FAILED_REHEARSAL_PAUSE: Duration = Duration::from_secs(3600);
+const ROUNDS_PER_CHECK: u32 = 10;
 
 pub(super) fn run(writer: &Writer) {
     let mut current = None::<Upkeep<'_>>;
@@ -39,6 +40,7 @@ struct Upkeep<'a> {
     last_round: Option<(Instant, u64)>,
     /// The uncompressed bytes that were written before the newest snapshot, or before the session.
     plain_bytes_before: u64,
+    checked: Instant,
     has_own_snapshot: bool,
     must_replace_snapshot: bool,
 }
@@ -51,6 +53,7 @@ impl<'a> Upkeep<'a> {
             session,
             last_round: None,
             plain_bytes_before,
+            checked: Instant::now(),
             has_own_snapshot: false,
             must_replace_snapshot: false,
         }
@@ -78,6 +81,8 @@ impl<'a> Upkeep<'a> {
         }
         if self.is_rehearsal_due() {
             self.rehearse()?;
+        } else if self.checked.elapsed() >= interval * ROUNDS_PER_CHECK {
+            self.check_newest_chain()?;
         }
         pruned?;
         self.last_round = Some((Instant::now(), written)).filter(|_| !self.must_replace_snapshot);
@@ -107,7 +112,8 @@ impl<'a> Upkeep<'a> {
         let is_long = stored > newest.bytes && plain.max(stored) > CHANGES_BYTES_MIN;
         let is_large = settings.bytes_max.is_some_and(|max| stored > max.max(newest.bytes) / 4);
         let is_old = age(time_ms) >= settings.snapshot_interval.min(settings.retention);
-        timeline.end.index > index && (is_long || is_large || is_old)
+        let has_other_keys = self.session.head.snapshot_keys != settings.public_keys.checksum();
+        has_other_keys || timeline.end.index > index && (is_long || is_large || is_old)
     }
 
     fn take_snapshot(&mut self) -> Result<()> {
@@ -116,7 +122,13 @@ impl<'a> Upkeep<'a> {
             self.wait_until_archived(position)?;
             let path = format::file_path(&self.session.timeline, SNAPSHOTS, position);
             writer.bucket()?.upload(&path, |output| writer.data_keys.seal(output, write))?;
-            writer.update_head(&self.session, |head| head.snapshot = Some(position));
+            let listed =
+                writer.bucket()?.list(&format!("{}/{SNAPSHOTS}", self.session.timeline))?;
+            writer.update_head(&self.session, |head| {
+                head.snapshot = Some(position);
+                head.snapshot_bytes = listed.iter().find(|it| it.0 == path).map_or(0, |it| it.1);
+                head.snapshot_keys = writer.settings.public_keys.checksum();
+            });
             tracing::info!(archive = %writer.settings.url, path, "archived a snapshot");
             Ok(())
         })?;
@@ -146,6 +158,24 @@ impl<'a> Upkeep<'a> {
             std::thread::sleep(POLL_INTERVAL);
         }
         Err(ArchiveError::Unavailable("the upload of changes was interrupted".to_owned()))
+    }
+
+    /// Asks for a new snapshot if a file that the latest state needs was deleted or cut short.
+    fn check_newest_chain(&mut self) -> Result<()> {
+        let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?.clone());
+        let mut timeline = Timeline::list(&bucket, &self.session.timeline)?;
+        timeline.snapshots.drain(..timeline.snapshots.len().saturating_sub(1));
+        timeline.changes =
+            timeline.changes_from(timeline.start().unwrap_or_default().index).to_vec();
+        let found = Archive { bucket, keys: Default::default(), scratch: settings.scratch.clone() }
+            .inspect(&timeline, false)?;
+        self.must_replace_snapshot =
+            found.ranges.last().is_none_or(|it| it.last.index < timeline.end.index);
+        if let Some(error) = found.damage.last().filter(|_| self.must_replace_snapshot) {
+            tracing::error!(archive = %settings.url, %error, "the archive is damaged");
+        }
+        self.checked = Instant::now();
+        Ok(())
     }
 
     fn is_rehearsal_due(&self) -> bool {

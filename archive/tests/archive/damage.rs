@@ -100,7 +100,7 @@ fn the_keys_of_a_cluster_are_archived_only_under_a_public_key() {
             open(folder.path(), key.to_file().parse().unwrap_or_default()),
             open(folder.path(), PrivateKeys::generate()),
         );
-        let timeline = owner.timelines().unwrap().remove(0).name;
+        let timeline = owner.timelines().unwrap().remove(0);
         assert_eq!(owner.cluster_keys(&timeline).unwrap(), has_key.then(|| b"keys".to_vec()));
         assert_eq!(stranger.cluster_keys(&timeline).is_err(), has_key);
         assert!(restore(&stranger, None, Target::Latest).contains(if is_local {

@@ -130,3 +130,34 @@ fn wait_for_pruning(archive: &Archive, store: &OneKeyStore, archiver: &Archiver,
         restore(archive, Some(&own.name), target).contains("before the first point")
     });
 }
+
+#[test]
+fn a_new_public_key_alone_restores_the_latest_state() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    for (key, value) in [(PrivateKeys::generate(), "a"), (PrivateKeys::generate(), "b")] {
+        let archiver =
+            model.start(ArchiveSettings { public_keys: key.public(), ..settings(folder.path()) });
+        model.archive(&archiver, value.as_bytes());
+        let archive = open(folder.path(), key);
+        wait_until(|| restore(&archive, None, Target::Latest) == value);
+        wait_until(|| archiver.stop());
+    }
+}
+
+#[test]
+fn a_truncated_snapshot_is_found_without_reading_it_and_is_replaced_without_a_rehearsal() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    let _archiver = model.start(ArchiveSettings {
+        snapshot_interval: Duration::from_secs(1),
+        ..settings(folder.path())
+    });
+    let archive = open(folder.path(), PrivateKeys::default());
+    wait_until(|| archive.timelines().unwrap()[0].head.snapshot.is_some());
+    let file = list_files(folder.path(), "snapshots").remove(0);
+    fs::write(&file, &fs::read(&file).unwrap()[..20]).unwrap();
+    let listed = archive.timelines().unwrap().remove(0);
+    assert!(archive.inspect(&listed, false).unwrap().damage[0].to_string().contains("truncated"));
+    wait_until(|| {
+        archive.fetch(&archive.timelines().unwrap()[0], Target::Latest, &|_, _| ()).is_ok()
+    });
+}

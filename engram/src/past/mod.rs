@@ -99,6 +99,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
             PastAction::Diff(flags) => client.show_history(flags, true).await,
             PastAction::Undelete(flags) => client.undelete(flags).await,
             PastAction::Kubeconfig { at } => {
+                ensure!(at <= archive::now_ms(), "{} is in the future", format_time(at));
                 help::print_stdout(
                     &client.config.with_server_path(&format!("/past/{}", format_time(at))),
                 );

@@ -65,16 +65,24 @@ fn read_newest_keys(
     all: &[Timeline],
     timeline: &Timeline,
 ) -> Result<Option<Manifest>> {
-    let read = |it: &Timeline| {
-        archive.cluster_keys(&it.name)?.map(|bytes| Manifest::parse(&bytes)).transpose()
-    };
+    let read =
+        |it: &Timeline| archive.cluster_keys(it)?.map(|bytes| Manifest::parse(&bytes)).transpose();
     let related =
         all.iter().filter(|it| it.head.owner == timeline.head.owner && it.name != timeline.name);
     let others = related.filter_map(|it| read(it).ok().flatten());
     let newer = |old: Manifest, new: Manifest| {
         if new.keyring.descends_from(&old.keyring) { new } else { old }
     };
-    Ok(read(timeline)?.into_iter().chain(others).reduce(newer))
+    match read(timeline) {
+        Ok(own) => Ok(own.into_iter().chain(others).reduce(newer)),
+        Err(error) => {
+            let Some(other) = others.reduce(newer) else { return Err(error) };
+            crate::help::print_error(&format!(
+                "{error:#}; using the keys of another timeline, which may be older"
+            ));
+            Ok(Some(other))
+        }
+    }
 }
 
 /// Returns the `EncryptionConfiguration` of the cluster that wrote a backup file or an archive, if

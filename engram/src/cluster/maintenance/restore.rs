@@ -97,6 +97,15 @@ impl RestoreCommand {
         let running = list_running(&contacts, present.as_ref().map(|it| &it.state.server), server)?;
 
         let mut plan = describe_plan(&backup, server, is_foreign);
+        let url = staged
+            .state
+            .given
+            .read()?
+            .backup_url
+            .filter(|url| !["", "none", &source].contains(&url.as_str()));
+        plan.extend(url.map(|url| {
+            format!("Write backups to {url}, and prune it. For a trial, add --backup-url=none.")
+        }));
         plan.extend(present.map(|_| format!("Set the present data aside, in {folder}.")));
         if !running.is_empty() {
             plan.push(format!("Stop {}. They can then join again.", join_names(running)));

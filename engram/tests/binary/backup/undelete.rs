@@ -82,3 +82,36 @@ async fn a_definition_brings_its_objects_back_and_a_lost_volume_is_named() {
     }
     kubectl.until("get pvc data", "Pending").await;
 }
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn no_controller_replaces_an_owned_claim_or_the_settings_of_the_default_account() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    kubectl.ok("create namespace shop").await;
+    let set = "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db, namespace: shop},
+        spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}},
+        spec: {containers: [{name: db, image: db}]}},
+        persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete},
+        volumeClaimTemplates: [{metadata: {name: data},
+        spec: {resources: {requests: {storage: 1Gi}}, accessModes: [ReadWriteOnce]}}]}}";
+    apply(&kubectl, set).await;
+    kubectl.until("-n shop get pvc data-db-0 -o yaml", "kind: StatefulSet").await;
+    kubectl.until("-n shop annotate serviceaccount default role=reader", "annotated").await;
+    for name in 'a'..='j' {
+        kubectl.ok(&format!("-n shop create serviceaccount a{name}")).await;
+    }
+    let claim = "-n shop get pvc data-db-0 -o jsonpath={.metadata.uid}{.metadata.ownerReferences}";
+    let before = kubectl.ok(claim).await;
+    kubectl.ok("delete namespace shop").await;
+    assert_lines(
+        &shell.ok("past undelete ns shop --yes").await,
+        &["restore*claims/data-db-0", "restore*statefulsets"],
+    );
+    assert_eq!(kubectl.ok(claim).await, before);
+    assert_lines(
+        &kubectl.ok("-n shop get serviceaccount default -o yaml").await,
+        &["role: reader"],
+    );
+    assert_lines(&shell.ok("past -n shop history statefulsets.v1.apps").await, &["db*deleted"]);
+}

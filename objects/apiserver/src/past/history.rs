@@ -35,6 +35,13 @@ impl PastReader<'_> {
     /// Returns the changes from old to new. The newest are kept if not all of them fit.
     pub(crate) async fn history(&self, query: HistoryQuery) -> Result<Value, Status> {
         let named = self.check_named(&query.objects).await?;
+        let (sample, mut notes) = (query.objects.sample_key(&self.layout), Vec::new());
+        if let Some(key) = sample.as_ref().and_then(|key| self.layout.parse(key)) {
+            let denial = self.check_shown(&key, None).await.err();
+            notes.extend(denial.map(|_| {
+                format!("the {} that you may not list and get are left out", key.resource())
+            }));
+        }
         let objects = query.objects.clone();
         let journal =
             self.scan(query.since_ms, query.until, move |key| objects.matches(key)).await?;
@@ -52,7 +59,8 @@ impl PastReader<'_> {
             }
         }
         steps.sort_by_key(|step| (step.last.time_ms, step.last.revision));
-        let (mut items, mut notes, mut bytes) = (Vec::new(), journal.notes.clone(), 0);
+        notes.extend(journal.notes.clone());
+        let (mut items, mut bytes) = (Vec::new(), 0);
         for step in steps.iter().rev() {
             if items.len() == ITEMS_MAX || bytes > RESPONSE_BYTES_MAX {
                 notes.push(format!(

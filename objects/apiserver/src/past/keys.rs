@@ -91,6 +91,10 @@ impl ObjectSelection {
             let mut names = [&it.facts.plural, &it.facts.singular, &it.facts.kind]
                 .into_iter()
                 .chain(&it.facts.short_names);
+            let group = group
+                .strip_prefix(it.facts.version.as_str())
+                .and_then(|rest| rest.strip_prefix('.'))
+                .unwrap_or(group);
             names.any(|name| name.eq_ignore_ascii_case(given)) && ["", it.group()].contains(&group)
         });
         let folder = match matches.min_by_key(|it| (it.custom.is_some(), !it.group().is_empty())) {
@@ -113,6 +117,13 @@ impl ObjectSelection {
                 "" => is_in_scope && !key.is_transient(),
                 folder => key.key.starts_with(folder) && (is_in_scope || key.namespace.is_empty()),
             }
+    }
+
+    /// Returns the key of an imaginary selected object, if the selection is a whole resource in one namespace.
+    pub(super) fn sample_key(&self, layout: &KeyLayout) -> Option<String> {
+        Self { name: "any".to_owned(), ..self.clone() }
+            .named_key(layout)
+            .filter(|_| self.name.is_empty() && !self.namespace.is_empty())
     }
 
     /// Returns the key of the named object, or `None` if the selection is wider.

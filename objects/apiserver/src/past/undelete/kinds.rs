@@ -8,7 +8,7 @@ use schema::Value;
 use super::super::keys::ObjectKey;
 
 /// The resources that others need, in the order of their creation.
-const FIRST: [&str; 11] = [
+const FIRST: [&str; 12] = [
     "namespaces",
     "customresourcedefinitions",
     "serviceaccounts",
@@ -20,6 +20,7 @@ const FIRST: [&str; 11] = [
     "roles",
     "rolebindings",
     "services",
+    "jobs",
 ];
 /// A claim with these annotations counts as bound.
 const BINDING_ANNOTATIONS: [&str; 3] =
@@ -30,6 +31,24 @@ pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
     // A new quota rejects other objects until its controller has counted them.
     let otherwise = FIRST.len() + usize::from(key.is("resourcequotas"));
     FIRST.iter().position(|plural| key.is(plural)).unwrap_or(otherwise)
+}
+
+/// Returns whether an object is created before its owners, and gets its references to them afterwards. Their controllers would otherwise replace it at once: with an empty volume, a new password or a second run.
+pub(super) fn precedes_owners(key: &ObjectKey<'_>, value: &Value) -> bool {
+    let owners = items(value, "metadata.ownerReferences");
+    ["persistentvolumeclaims", "secrets", "jobs"].iter().any(|plural| key.is(plural))
+        && !owners.is_empty()
+        && owners.iter().all(|owner| owner["kind"] != "Pod")
+}
+
+/// Returns a patch with the settings of an object that a controller creates in every new namespace.
+pub(super) fn settings_of_default(key: &ObjectKey<'_>, value: &Value) -> Option<Value> {
+    let metadata = &value["metadata"];
+    (key.is("serviceaccounts") && key.name == "default").then(|| serde_json::json!({
+            "metadata": {"labels": metadata["labels"], "annotations": metadata["annotations"]},
+            "automountServiceAccountToken": value["automountServiceAccountToken"],
+            "imagePullSecrets": value["imagePullSecrets"], "secrets": value["secrets"],
+}))
 }
 
 /// Returns the note for an object whose name is taken, possibly by a controller's new object.
@@ -80,6 +99,13 @@ pub(super) async fn prepare(
             remove(&mut value["metadata"], &["uid"]);
             remove(&mut value["spec"], &["nodeName", "ephemeralContainers"]);
             "it starts as a new pod, without its former files and logs"
+        }
+        Some("jobs")
+            if !items(value, "status.conditions")
+                .iter()
+                .any(|it| matches!(text(it, "type"), "Complete" | "Failed")) =>
+        {
+            "this version had not finished, so it runs again"
         }
         Some("serviceaccounts") => "its unexpired tokens work again",
         Some("services") if text(value, "spec.type") == "LoadBalancer" => {

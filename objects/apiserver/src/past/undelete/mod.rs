@@ -2,7 +2,7 @@
 //!
 //! Invariants: each object is created as the user, through authorization, admission and validation,
 //! so no live object is overwritten. Owners precede their dependents, and keep their UIDs, so the
-//! garbage collector leaves the dependents alone. Repeating a request is safe.
+//! garbage collector leaves the dependents alone. Repeating a request is safe. `kinds` has the exceptions: objects that precede their owners, and the new `default` ServiceAccount of a restored namespace, which gets the former settings.
 
 mod kinds;
 mod plan;
@@ -15,7 +15,9 @@ use api_base::access::action::ActedOn;
 use api_base::status::{Reason, Status};
 use api_base::tables::read::{items, text};
 use archive::format_time;
-use registry::{CreateOptions, Input, RequestContext, ServedResource, Target, object};
+use registry::{
+    CreateOptions, Input, PatchKind, PatchOptions, RequestContext, ServedResource, Target, object,
+};
 use schema::Value;
 use serde_json::json;
 
@@ -56,6 +58,8 @@ struct Undeletion<'a> {
     restored: HashSet<String>,
     /// The names of the namespace and the definitions among them.
     containers: HashSet<String>,
+    /// The objects that were created without their owner references.
+    unowned: Vec<(ObjectKey<'a>, Value)>,
 }
 
 impl PastReader<'_> {
@@ -72,9 +76,9 @@ impl PastReader<'_> {
         }
         let journal = self.scan_related(&deletion).await?;
         let named = request.object.named_key(&self.layout);
-        let (restored, containers) = Default::default();
+        let (restored, containers, unowned) = Default::default();
         let mut undeletion =
-            Undeletion { reader: self, dry_run: request.dry_run, restored, containers };
+            Undeletion { reader: self, dry_run: request.dry_run, restored, containers, unowned };
         let (mut results, mut notes, mut is_partial) = (Vec::new(), journal.notes.clone(), false);
         for (key, version) in self.list_deleted(&journal, &deletion).await? {
             if self.check_shown(&key, named.as_deref()).await.is_err() {
@@ -96,6 +100,7 @@ impl PastReader<'_> {
                 "action": action, "note": note,
             }));
         }
+        notes.extend(undeletion.attach_to_owners().await);
         notes.extend(
             is_partial.then(|| "the objects that you may not read are left out".to_owned()),
         );
@@ -106,9 +111,72 @@ impl PastReader<'_> {
     }
 }
 
-impl Undeletion<'_> {
+impl<'a> Undeletion<'a> {
     /// Restores one object, and returns a note on the parts of it that do not come back.
-    async fn restore(&mut self, key: &ObjectKey<'_>, mut value: Value) -> Result<String, Obstacle> {
+    async fn restore(&mut self, key: &ObjectKey<'a>, mut value: Value) -> Result<String, Obstacle> {
+        let owned = kinds::precedes_owners(key, &value).then(|| {
+            let owners = object::metadata_mut(&mut value).remove("ownerReferences");
+            json!({"metadata": {"uid": value["metadata"]["uid"], "ownerReferences": owners}})
+        });
+        let settings = kinds::settings_of_default(key, &value)
+            .filter(|_| self.containers.contains(key.namespace) && !self.dry_run);
+        match (self.create_again(key, value).await, settings) {
+            (Err(Obstacle::Exists), Some(settings)) => {
+                require(&self.reader.context, "patch", key.acted_on()).await?;
+                self.patch(key, &settings).await?;
+                Ok("a controller has created it first, so its former tokens do not work".to_owned())
+            }
+            (result, _) => {
+                result.inspect(|_| self.unowned.extend(owned.map(|patch| (*key, patch))))
+            }
+        }
+    }
+
+    /// Completes the objects that precede their owners, and returns a note for each that stays without them.
+    async fn attach_to_owners(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for (key, patch) in &self.unowned {
+            let attached = match self.check_namespace_and_owners(key, patch).await {
+                Ok(()) if !self.dry_run => self.patch(key, patch).await.map_err(Obstacle::Failed),
+                checked => checked,
+            };
+            let reason = match attached {
+                Err(Obstacle::Skipped(reason)) => reason,
+                Err(Obstacle::Failed(status)) => status.message,
+                _ => continue,
+            };
+            notes.push(format!(
+                "{}/{} comes back without an owner: {reason}",
+                key.resource(),
+                key.name
+            ));
+        }
+        notes
+    }
+
+    async fn patch(&self, key: &ObjectKey<'_>, patch: &Value) -> Result<(), Status> {
+        let PastReader { registry, context, .. } = self.reader;
+        let resource =
+            registry.resource(key.group, "v1", key.plural).ok_or_else(Status::no_such_path)?;
+        let target = Target {
+            resource,
+            namespace: key.namespace.to_owned(),
+            name: key.name.to_owned(),
+            subresource: None,
+        };
+        let context = RequestContext { options: Arc::new(json!({})), ..context.clone() };
+        let (patch, options) = (patch.to_string(), PatchOptions::default());
+        registry
+            .patch(&context, &target, PatchKind::Merge, patch.as_bytes(), &options)
+            .await
+            .map(drop)
+    }
+
+    async fn create_again(
+        &mut self,
+        key: &ObjectKey<'_>,
+        mut value: Value,
+    ) -> Result<String, Obstacle> {
         let PastReader { registry, context, .. } = self.reader;
         if let Some(reason) = kinds::find_reason_to_skip(key, &value) {
             return Err(Obstacle::Skipped(reason.to_owned()));

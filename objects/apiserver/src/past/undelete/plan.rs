@@ -26,6 +26,7 @@ struct Candidate<'a> {
     version: &'a KeyVersion,
     uid: String,
     owners: Vec<String>,
+    precedes_owners: bool,
 }
 
 impl PastReader<'_> {
@@ -41,7 +42,8 @@ impl PastReader<'_> {
         let journal = self.scan(since_ms, Target::Latest, move |key| object.matches(key)).await?;
         let not_found = || {
             let text = format!(
-                "the archive has no deletion of this object that began after {}",
+                "the archive has no deletion of this object that began after {}; check the \
+                 namespace, or search further back with --since",
                 format_time(since_ms)
             );
             Status::plain(404, Reason::NotFound, text)
@@ -133,6 +135,7 @@ impl PastReader<'_> {
             version,
             uid: object::text(&last, "uid").to_owned(),
             owners: owners.collect(),
+            precedes_owners: kinds::precedes_owners(&key, &last),
         })
     }
 }
@@ -158,7 +161,9 @@ fn order_with_dependents<'a, 'k>(
             *waiting.entry(at).or_default() += 1;
         }
     }
-    let rank = |at: usize, owners: i32| (owners > 0, kinds::rank(&all[at].key), at);
+    let rank = |at: usize, owners: i32| {
+        (owners > 0 && !all[at].precedes_owners, kinds::rank(&all[at].key), at)
+    };
     let mut queue = BTreeSet::from_iter(waiting.iter().map(|(at, owners)| rank(*at, *owners)));
     let mut order = Vec::new();
     while let Some((.., owner)) = queue.pop_first() {
