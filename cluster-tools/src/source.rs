@@ -132,6 +132,11 @@ fn read_snapshot(file: File) -> Result<SourceSnapshot, BboltError> {
     bbolt::check_trailer(&file)?;
     let database = Database::open(file)?;
     let contents = bbolt::etcd::contents(&database)?;
+    let mut restored_at = 0;
+    bbolt::etcd::each_change::<_, BboltError>(&database, &mut |change| {
+        restored_at = if change.value.is_empty() { change.main } else { restored_at };
+        Ok(())
+    })?;
     let (sender, rows) = tokio::sync::mpsc::channel(ROWS_QUEUED_MAX);
     tokio::task::spawn_blocking(move || {
         let sent = bbolt::etcd::each_change::<_, tower::BoxError>(&database, &mut |change| {
@@ -144,6 +149,7 @@ fn read_snapshot(file: File) -> Result<SourceSnapshot, BboltError> {
     let status =
         Some(AuthStatus { enabled: contents.auth_enabled, revision: contents.auth_revision });
     Ok(SourceSnapshot {
+        restored_at,
         compacted: contents.compacted().unwrap_or(-1),
         users: MirroredUsers {
             users: contents.users,

@@ -35,6 +35,22 @@ impl FollowError {
         }
     }
 
+    /// Returns whether the source is down or has no quorum, as opposed to rejecting this member.
+    pub(crate) fn is_outage(&self) -> bool {
+        let signs = [
+            "refused",
+            "respond",
+            "no response",
+            "timeout",
+            "timed out",
+            "no leader",
+            "unreachable",
+            "No route",
+        ];
+        let Self::Source(status) = self else { return false };
+        signs.iter().any(|sign| status.message().contains(sign))
+    }
+
     pub(crate) fn is(&self, error: EtcdError) -> bool {
         self.etcd_error() == Some(error)
     }
@@ -81,8 +97,8 @@ fn describe(status: &Status) -> String {
     let message = status.message();
     match lacks_rights(status) {
         true => format!(
-            "the source needs an account with the root role, from --follow-user or \
-             --follow-cert: {message}"
+            "the source needs an account with the root role, from --follow-cert or from \
+             --follow-user and --follow-password-file: {message}"
         ),
         false => format!("a call to the source failed: {message}"),
     }

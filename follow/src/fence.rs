@@ -5,7 +5,7 @@
 
 use proto::admin::FollowState;
 use proto::etcdserverpb::alarm_request::AlarmAction;
-use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType};
+use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType, StatusResponse};
 
 use crate::error::{Result, reject};
 use crate::follower::Follower;
@@ -35,6 +35,12 @@ impl StoreLink {
 impl Follower {
     fn fence_id(&self, sequence: u64) -> u64 {
         self.settings.cluster_id & !SEQUENCE_BITS | sequence & SEQUENCE_BITS
+    }
+
+    /// Compat: before 3.6, etcd checks no permission for changes of users while it has an alarm.
+    pub(crate) async fn fence_disables_auth(&self, link: &StoreLink) -> Result<bool> {
+        let StatusResponse { version, .. } = link.call("Maintenance/Status", ()).await?;
+        Ok(self.reader.auth_enabled() && ["3.4.", "3.5."].iter().any(|it| version.starts_with(it)))
     }
 
     pub(crate) async fn raise_fence(&self, link: &StoreLink, state: &FollowState) -> Result {

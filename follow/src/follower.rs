@@ -75,13 +75,15 @@ pub struct Follower {
     /// The last error of each task of the leader that has not succeeded since.
     pub(crate) problems: Mutex<BTreeMap<&'static str, String>>,
     pub(crate) compared_revision: AtomicI64,
+    /// The status at which the lists of users and roles were last found equal.
+    pub(crate) users_listed_at: Mutex<proto::archive::AuthStatus>,
 }
 
 impl Follower {
     /// Creates a follower that does nothing until [`Follower::run`] is called.
     pub fn new(settings: FollowerSettings, reader: Reader, member: Box<dyn LocalMember>) -> Self {
-        let (source, lag, problems, compared_revision) = Default::default();
-        Self { settings, reader, member, source, lag, problems, compared_revision }
+        let (source, lag, problems, compared_revision, users_listed_at) = Default::default();
+        Self { settings, reader, member, source, lag, problems, compared_revision, users_listed_at }
     }
 
     /// Provides the access to the source.
@@ -101,6 +103,11 @@ impl Follower {
     /// Returns whether the cluster has a source.
     pub fn is_active(&self) -> bool {
         !matches!(self.phase(), Phase::None | Phase::Finished)
+    }
+
+    /// Returns whether the source may have users that this cluster does not know yet.
+    pub fn awaits_users(&self) -> bool {
+        self.phase() == Phase::Seeding && self.state().source_cluster_id == 0
     }
 
     /// Returns the distance between the two clusters.
@@ -153,6 +160,15 @@ impl Follower {
     pub(crate) async fn source_revision(&self) -> Result<i64> {
         let header = self.source()?.header().await?;
         self.check_cluster(header.cluster_id).map(|()| header.revision)
+    }
+
+    /// Does the same as [`Self::source_revision`], but rejects a primary that has lost revisions.
+    pub(crate) async fn checked_source_revision(&self) -> Result<i64> {
+        let (own, theirs) = (self.revision(), self.source_revision().await?);
+        if theirs < own && self.phase().copies_source() {
+            return Err(tonic::Status::unavailable("it is behind this cluster").into());
+        }
+        Ok(theirs)
     }
 
     pub(crate) fn check_cluster(&self, found: u64) -> Result {

@@ -22,6 +22,37 @@ use crate::link::StoreLink;
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
+/// What a client's command changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteKind {
+    /// Keys or leases.
+    Data,
+    /// The compacted revision, users or roles.
+    Shared,
+    /// State that is not copied. Such a command is not passed to [`Follower::forward`].
+    Own,
+}
+
+impl WriteKind {
+    /// Classifies a command.
+    pub fn of(request: &Request) -> Self {
+        match request {
+            Request::Put(_)
+            | Request::DeleteRange(_)
+            | Request::Txn(_)
+            | Request::LeaseGrant(_)
+            | Request::LeaseRevoke(_) => Self::Data,
+            Request::Alarm(_)
+            | Request::MemberAttributes(_)
+            | Request::Downgrade(_)
+            | Request::LimitChange(_)
+            | Request::Repair(_)
+            | Request::Replay(_) => Self::Own,
+            _ => Self::Shared,
+        }
+    }
+}
+
 /// What became of a write that was offered to the source.
 pub enum ForwardOutcome {
     /// The source has not applied it, and this cluster decides.
@@ -48,16 +79,13 @@ impl Follower {
         }
         check_no_alarm(&state)?;
         let copied = self.retry(|| async {
-            let (own, goal) = (self.revision(), self.source_revision().await?);
-            if goal < own && self.state().phase().copies_source() {
-                return Err(tonic::Status::unavailable("it is behind this cluster").into());
-            }
+            let goal = self.checked_source_revision().await?;
             self.until(|| self.revision() >= goal).await;
             Ok(())
         });
         tokio::select! {
         biased;
-        () = self.until_state(|now| !now.phase().copies_source() || now.epoch != state.epoch) => Ok(()),
+        () = self.until_state(|now| !now.phase().copies_source()) => Ok(()),
         copied = copied => copied,
         }
     }
@@ -97,24 +125,9 @@ impl Follower {
 
     /// Sends a client's write to the source, if the source must apply it.
     pub async fn forward(&self, request: &Request) -> Result<ForwardOutcome> {
-        let is_data = matches!(
-            request,
-            Request::Put(_)
-                | Request::DeleteRange(_)
-                | Request::Txn(_)
-                | Request::LeaseGrant(_)
-                | Request::LeaseRevoke(_)
-        );
-        let is_own = matches!(
-            request,
-            Request::Alarm(_)
-                | Request::MemberAttributes(_)
-                | Request::Downgrade(_)
-                | Request::LimitChange(_)
-                | Request::Repair(_)
-        );
+        let is_data = WriteKind::of(request) == WriteKind::Data;
         // The state machine rejects the write if this member's phase is outdated.
-        if is_own || is_data && self.phase().is_writable() {
+        if is_data && self.phase().is_writable() {
             return Ok(ForwardOutcome::NotSent);
         }
         self.retry(|| async {
@@ -145,14 +158,14 @@ impl Follower {
         }
         // Order: this read finds a dead link, or another cluster at the address, while nothing has
         // been sent.
-        let source_revision = self.source_revision().await?;
+        let source_revision = self.checked_source_revision().await?;
         match request {
             Request::Compaction(it) if it.revision > source_revision.max(self.revision()) => {
                 return Err(EtcdError::FutureRevision.into());
             }
             // Neither cluster may drop revisions that the other still lacks.
             Request::Compaction(it) if it.revision > source_revision.min(self.revision()) => {
-                return Ok(None);
+                return Err(tonic::Status::unavailable("the copy still lacks that revision").into());
             }
             Request::AuthEnable(_) if !self.settings.has_credentials => {
                 return reject(

@@ -28,7 +28,17 @@ async fn for_each_lease<I, T, F: Future<Output = Result<T>>>(
     stream::iter(ids).map(call).buffered(CONCURRENT_CALLS).try_collect().await
 }
 
+/// The source raises a TTL to its own minimum, which is taken to be at most ten seconds.
+pub(crate) fn is_same_ttl(own_s: i64, source_s: i64) -> bool {
+    (own_s..=own_s.max(10)).contains(&source_s)
+}
+
 impl StoreLink {
+    pub(crate) async fn granted_ttls(&self, ids: Vec<i64>) -> Result<Vec<(i64, i64)>> {
+        for_each_lease(ids, |id| async move { Ok((id, self.lease(id, false).await?.granted_ttl)) })
+            .await
+    }
+
     /// Returns the leases that the member knows.
     pub async fn leases(&self) -> Result<BTreeSet<i64>> {
         let response: pb::LeaseLeasesResponse = self.call("Lease/LeaseLeases", ()).await?;
@@ -121,11 +131,11 @@ impl Follower {
         };
         let unknown =
             theirs.into_iter().filter(|id| rereads_all || copied_ttl(*id).is_none()).collect();
-        let mut found = for_each_lease(unknown, |id| link.lease(id, false)).await?;
-        found.retain(|it| it.granted_ttl > 0 && copied_ttl(it.id) != Some(it.granted_ttl));
-        let granted = Vec::from_iter(found.iter().map(|it| Lease {
-            id: it.id,
-            ttl_s: it.granted_ttl,
+        let mut found = link.granted_ttls(unknown).await?;
+        found.retain(|&(id, ttl_s)| ttl_s > 0 && copied_ttl(id) != Some(ttl_s));
+        let granted = Vec::from_iter(found.into_iter().map(|(id, ttl_s)| Lease {
+            id,
+            ttl_s,
             remaining_ttl_s: 0,
         }));
         if granted.is_empty() && ended.is_empty() {
@@ -154,9 +164,14 @@ impl Follower {
         self.push_leases(link, state).await?;
         let renewed = LeaseRenewer::default().renew(link).await?;
         let ttls = BTreeMap::from_iter(renewed.iter().map(|it| (it.id, it.ttl)));
-        match self.reader.leases().iter().find(|it| ttls.get(&it.id.0) < Some(&it.granted_ttl_s)) {
+        match self
+            .reader
+            .leases()
+            .iter()
+            .find(|it| !is_same_ttl(it.granted_ttl_s, *ttls.get(&it.id.0).unwrap_or(&0)))
+        {
             Some(lease) => {
-                reject(format!("the lease {:x} has a shorter TTL in the source", lease.id.0))
+                reject(format!("the lease {:x} has another TTL in the source", lease.id.0))
             }
             None => Ok(()),
         }

@@ -33,7 +33,7 @@ mod users;
 
 pub use error::{FollowError, Result};
 pub use follower::{FollowLag, Follower, FollowerSettings, LocalMember};
-pub use front::ForwardOutcome;
+pub use front::{ForwardOutcome, WriteKind};
 pub use leases::LeaseRenewer;
 pub use link::StoreLink;
 pub use source::{SourceDialer, SourceSnapshot};

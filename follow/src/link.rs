@@ -16,7 +16,7 @@ use tonic::client::Grpc;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status, Streaming};
 use tower::util::BoxCloneSyncService;
-use tower::{Service, ServiceExt as _};
+use tower::{BoxError, Service, ServiceExt as _};
 
 use crate::error::{Result, lacks_rights};
 
@@ -42,10 +42,10 @@ impl StoreLink {
             + Send
             + Sync
             + 'static,
-        S::Error: std::fmt::Display,
+        S::Error: Into<BoxError>,
         S::Future: Send,
     {
-        let service = service.map_err(|error| Status::unavailable(error.to_string()));
+        let service = service.map_err(|error| describe_failure(&*error.into()));
         Self {
             service: BoxCloneSyncService::new(service),
             timeout: SCAN_TIMEOUT,
@@ -135,4 +135,9 @@ pub(crate) fn probe(revision: i64) -> pb::RangeRequest {
 
 pub(crate) fn event_revision(event: &proto::mvccpb::Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
+}
+
+fn describe_failure(error: &(dyn std::error::Error + 'static)) -> Status {
+    let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
+    Status::unavailable(format!("the connection failed, or needs other TLS settings: {cause}"))
 }

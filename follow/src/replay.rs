@@ -3,7 +3,7 @@
 //! Invariant: the replay stores no position. It continues from the source's revision, after it has
 //! checked that this revision is its own.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use prost::Message as _;
 use proto::admin::FollowState;
@@ -15,11 +15,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::compare::foreign_write;
 use crate::error::{FollowError, Result};
 use crate::follower::{Follower, is_same_period};
+use crate::leases::is_same_ttl;
 use crate::link::StoreLink;
 
 const READ_LIMITS: EventLimits = EventLimits { revisions_max: 64, bytes_max: 1 << 20 };
 /// The election timeouts for which the fence stays after a switch, to stop writes on their way.
-const FENCE_TIMEOUTS: u32 = 3;
+pub(crate) const FENCE_TIMEOUTS: u32 = 3;
+
+/// The TTLs of the leases in the source.
+type GrantedTtls = BTreeMap<i64, i64>;
 
 impl Follower {
     /// Replays revisions until that fails.
@@ -31,11 +35,18 @@ impl Follower {
             return self.advance(period, release).await.map(drop);
         }
         self.lift_old_fences(&self.current_link().await?.0, period).await?;
+        let mut leases = GrantedTtls::new();
         loop {
             let (link, mut replayed) = self.current_link().await?;
             self.check_replayed(&link, replayed).await?;
             self.push_leases(&link, period).await?;
-            let mut leases = link.leases().await?;
+            let listed = link.leases().await?;
+            leases.retain(|id, _| listed.contains(id));
+            let unknown = listed.iter().filter(|id| !leases.contains_key(id)).copied().collect();
+            leases.extend(link.granted_ttls(unknown).await?);
+            for id in listed {
+                self.ensure_lease(&link, id, &mut leases).await?;
+            }
             let end = Instant::now() + self.settings.election_timeout;
             while Instant::now() < end
                 && timeout_at(end, self.until(|| self.revision() > replayed)).await.is_ok()
@@ -70,29 +81,54 @@ impl Follower {
         self.compare_revision(link, revision).await
     }
 
+    /// Grants a lease that the source lacks, or whose ID a client has reused with another TTL.
+    async fn ensure_lease(&self, link: &StoreLink, id: i64, leases: &mut GrantedTtls) -> Result {
+        let ttl_s = self.reader.lease(LeaseId(id)).map_or(0, |it| it.granted_ttl_s);
+        let is_missing = match leases.get(&id) {
+            Some(&known) => {
+                ttl_s != 0 && !is_same_ttl(ttl_s, known) && link.revoke_unused(id).await?
+            }
+            None => true,
+        };
+        if is_missing {
+            link.grant(id, ttl_s).await?;
+            leases.insert(id, ttl_s);
+        }
+        Ok(())
+    }
+
     async fn replay(
         &self,
         link: &StoreLink,
         events: &RevisionEvents,
-        leases: &mut BTreeSet<i64>,
+        leases: &mut GrantedTtls,
     ) -> Result {
         let changes = events.events.iter().map(|event| KeyValue::decode(event.kv.clone()));
         let changes = Vec::from_iter(changes.map(|kv| kv.expect("the store has parsed the row")));
-        for kv in &changes {
-            if kv.lease != 0 && leases.insert(kv.lease) {
-                link.grant(
-                    kv.lease,
-                    self.reader.lease(LeaseId(kv.lease)).map_or(0, |it| it.granted_ttl_s),
-                )
-                .await?;
-            }
+        for kv in changes.iter().filter(|kv| kv.lease != 0) {
+            self.ensure_lease(link, kv.lease, leases).await?;
         }
         let expected = events.revision.0;
-        match link.write_revision(&changes).await? {
+        match link.write_revision(&changes).await.map_err(|error| explain(error, expected))? {
             (true, revision) if revision == expected => Ok(()),
             // An earlier leader may have written it. The next attempt checks that.
             (false, revision) if revision >= expected => Err(EtcdError::FollowStateChanged.into()),
             _ => Err(foreign_write(expected)),
         }
+    }
+}
+
+fn explain(error: FollowError, revision: i64) -> FollowError {
+    if error.is(EtcdError::DuplicateKey) {
+        FollowError::Diverged(format!(
+            "revision {revision} both puts and deletes a key, and cannot be replayed"
+        ))
+    } else if error.is(EtcdError::RequestTooLarge) || error.to_string().contains("larger than max")
+    {
+        FollowError::Rejected(format!(
+            "revision {revision} needs a higher --max-request-bytes: {error}"
+        ))
+    } else {
+        error
     }
 }

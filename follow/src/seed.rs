@@ -11,13 +11,15 @@ use proto::log::mirror::Part;
 use proto::log::{KeptRows, MirroredUsers, SourceRow};
 use proto::status::EtcdError;
 
-use crate::error::Result;
+use crate::error::{FollowError, Result};
 use crate::follower::{Follower, is_same_period};
 use crate::link::{StoreLink, event_revision};
 use crate::source::SourceSnapshot;
 
 /// The size at which a command is full. A revision is never split.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
+/// The least distance by which Engram raises the revision in a restore or a promotion.
+pub(crate) const REVISION_JUMP: i64 = 1_000_000_000;
 
 impl Follower {
     pub(crate) async fn seed(&self, link: &StoreLink, period: &FollowState) -> Result {
@@ -37,6 +39,16 @@ impl Follower {
         }
         let cluster_id = link.header().await?.cluster_id;
         let snapshot = self.source()?.dialer.snapshot(link).await?;
+        let own = self.revision();
+        if before.phase() != Phase::Seeding
+            && (snapshot.restored_at > own || snapshot.compacted - own >= REVISION_JUMP)
+        {
+            return Err(FollowError::Diverged(format!(
+                "the source was restored with a raised revision, and may lack changes up to {own}"
+            )));
+        }
+        let users = MirroredUsers { replaces: Some(self.auth_status()), ..snapshot.users.clone() };
+        self.mirror(&before, Part::Users(users)).await?;
         let state = self
             .advance(&before, |next| {
                 next.set_phase(Phase::Seeding);
@@ -52,12 +64,7 @@ impl Follower {
     }
 
     async fn import(&self, state: &FollowState, snapshot: SourceSnapshot) -> Result {
-        let SourceSnapshot { compacted, users, mut rows } = snapshot;
-        self.mirror(
-            state,
-            Part::Users(MirroredUsers { replaces: Some(self.auth_status()), ..users }),
-        )
-        .await?;
+        let SourceSnapshot { compacted, mut rows, .. } = snapshot;
         // An interrupted import is continued if it has got past the compacted revision.
         let starts_over = self.revision() <= compacted.max(self.reader.compacted_revision().0);
         if starts_over {

@@ -35,6 +35,8 @@ pub trait SourceDialer: Send + Sync {
 pub struct SourceSnapshot {
     /// The compacted revision, or -1.
     pub compacted: i64,
+    /// The revision to which a restore has last raised the source, or 0.
+    pub restored_at: i64,
     /// The users, with the hashes of their passwords.
     pub users: MirroredUsers,
     /// The history in order.

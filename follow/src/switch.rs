@@ -17,6 +17,7 @@ use crate::error::{Result, reject, tolerate};
 use crate::follower::{Follower, check_no_alarm};
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
+use crate::seed::REVISION_JUMP;
 
 /// The election timeouts after which a switch is undone. Held calls time out later than that.
 pub(crate) const SWITCH_TIMEOUTS: u32 = 4;
@@ -24,8 +25,8 @@ pub(crate) const SWITCH_TIMEOUTS: u32 = 4;
 const APPROACH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The lag at which a switch begins. Each round of waiting allows this much more.
 const LAG_STEP: Duration = Duration::from_millis(25);
-/// The least distance by which a promotion raises the revision.
-const PROMOTION_STEP: i64 = 1_000_000_000;
+/// How often the source is called before a promotion.
+const PROBES: usize = 3;
 
 impl Follower {
     /// Carries out a command, and returns the state after it. `now_us` is the Unix time.
@@ -35,16 +36,18 @@ impl Follower {
         if request.action() != Action::Status {
             let state = self.current_state().await?;
             match (request.action(), self.phase()) {
-                (Action::Switch, Phase::Primary)
-                | (Action::SwitchBack, Phase::Following)
-                | (Action::Finish, Phase::Finished) => {}
+                (Action::Switch, Phase::Primary) | (Action::SwitchBack, Phase::Following) => {}
+                (Action::Finish | Action::Promote, Phase::Finished)
+                    if state.promoted_revision > 0 => {}
                 (Action::Switch, Phase::Following) => {
                     response.pause_us = self.switch(&state, request.force).await?
                 }
                 (Action::SwitchBack, Phase::Primary) => {
                     response.pause_us = self.switch_back().await?
                 }
-                (Action::Finish, Phase::Primary) => response.source_error = self.finish().await?,
+                (Action::Finish, Phase::Primary | Phase::Finished) => {
+                    response.source_error = self.finish().await?
+                }
                 (Action::Promote, Phase::Following) => {
                     self.promote(&state, request.force, now_us).await?
                 }
@@ -76,6 +79,12 @@ impl Follower {
         self.copy_leases(&link, state, true).await?;
         if !force {
             self.check_no_other_clients().await?;
+            if self.fence_disables_auth(&link).await? {
+                return reject(
+                    "while etcd 3.4 or 3.5 is fenced, anyone who reaches it can change its users. \
+                     Close its client port for all but this cluster, and add --force",
+                );
+            }
         }
         self.approach().await?;
         // A lease that ran out under the fence would end in the source alone.
@@ -202,22 +211,38 @@ impl Follower {
 
     /// Ends the move, and fences the source for good. Returns the reason if the fence has failed.
     async fn finish(&self) -> Result<String> {
-        let finished = self.advance(&self.state_after_fence().await?, end_move).await?;
-        let fence = async { self.raise_fence(&self.current_link().await?.0, &finished).await };
+        if self.phase() != Phase::Finished {
+            self.advance(&self.state_after_fence().await?, end_move).await?;
+        }
+        let fence = async {
+            let (link, _) = self.current_link().await?;
+            if self.fence_disables_auth(&link).await? {
+                return reject("a fence would let anyone change the users of etcd 3.4 or 3.5");
+            }
+            self.raise_fence(&link, &self.state()).await
+        };
         Ok(fence.await.err().map(|error| error.to_string()).unwrap_or_default())
     }
 
     async fn promote(&self, state: &FollowState, force: bool, now_us: i64) -> Result {
-        let probe = timeout(self.settings.request_timeout, self.source_revision());
-        if !force && matches!(probe.await, Ok(Ok(_))) {
-            return reject(
-                "the source responds, so `engram ctl follow switch` loses nothing. To get two \
-                 independent clusters, add --force",
-            );
+        for remaining in (0..if force { 0 } else { PROBES }).rev() {
+            let sign = match self.source_revision().await {
+                Ok(_) => "the source responds".to_owned(),
+                Err(error) if remaining == 0 && !error.is_outage() => {
+                    format!("the source may still run ({error})")
+                }
+                Err(_) => {
+                    sleep(self.settings.election_timeout / 2).await;
+                    continue;
+                }
+            };
+            return reject(format!(
+                "{sign}, so both clusters would accept writes. Stop the source, or add --force"
+            ));
         }
         self.advance(state, |next| {
             end_move(next);
-            next.promoted_revision = now_us.max(self.revision().saturating_add(PROMOTION_STEP));
+            next.promoted_revision = now_us.max(self.revision().saturating_add(REVISION_JUMP));
         })
         .await
         .map(drop)
@@ -228,6 +253,9 @@ impl Follower {
     async fn resume(&self, state: &FollowState) -> Result {
         let link = self.source()?.link().await?;
         let (own, header) = (self.revision(), link.header().await?);
+        if state.alarm.is_empty() && header.cluster_id == state.source_cluster_id {
+            return Ok(());
+        }
         if state.phase() == Phase::Primary {
             self.check_replayed(&link, header.revision).await?;
             if self.users_differ(&link).await? == Some(true) {

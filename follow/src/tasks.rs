@@ -8,12 +8,14 @@ use proto::admin::follow_state::Phase;
 use proto::admin::{FollowReport, FollowState};
 use proto::log::mirror::Part;
 use proto::status::EtcdError;
+use store::LeaseId;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{FollowError, Result};
 use crate::follower::{FollowLag, Follower, is_same_period};
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
+use crate::replay::FENCE_TIMEOUTS;
 use crate::switch::SWITCH_TIMEOUTS;
 
 const LEADER_POLL: Duration = Duration::from_millis(50);
@@ -64,10 +66,12 @@ impl Follower {
         loop {
             let period = self.state();
             self.problems.lock().clear();
+            let ended =
+                self.until_state(|now| !is_same_period(&period, now) || now.alarm != period.alarm);
             tokio::select! {
             biased;
-            () = self.until_state(|now| !is_same_period(&period, now) || now.alarm != period.alarm) => {}
-            () = self.keep_equal(&period), if period.alarm.is_empty() => {}
+            () = ended => {}
+            () = self.keep_equal(&period) => {}
             result = self.undo_abandoned_switches() => result?,
             }
         }
@@ -96,6 +100,12 @@ impl Follower {
 
     async fn keep_equal(&self, period: &FollowState) {
         let tick = self.settings.election_timeout;
+        if !period.alarm.is_empty() {
+            // The alarm may have undone a switch.
+            let lift =
+                || async { self.lift_old_fences(&self.current_link().await?.0, period).await };
+            return self.repeat("fence", period, tick, lift).await;
+        }
         let copy = self.repeat("copy", period, tick / 4, || async {
             match period.phase().copies_source() {
                 true => self.copy_revisions(period).await,
@@ -187,6 +197,7 @@ impl Follower {
             self.advance(&state, |next| {
                 next.set_phase(state.phase().before_switch().unwrap_or(state.phase()));
                 next.alarm = alarm;
+                next.report.get_or_insert_default().problem.clear();
             })
             .await?;
         }
@@ -251,7 +262,17 @@ impl Follower {
             if self.member.has_leader() {
                 led_at = Instant::now();
             }
-            let renewal = async { renewer.renew(&self.source()?.link().await?).await };
+            let renewal = async {
+                let link = self.source()?.link().await?;
+                // A member that is cut off may have missed a switch back, so it takes on no new
+                // lease.
+                let mut ids = link.leases().await?;
+                ids.retain(|id| {
+                    led_at.elapsed() < FENCE_TIMEOUTS * self.settings.election_timeout
+                        || self.reader.lease(LeaseId(*id)).is_some()
+                });
+                renewer.renew_among(&link, ids).await
+            };
             if led_at.elapsed() < LEADERLESS_TIMEOUTS * self.settings.election_timeout
                 && let Err(error) = renewal.await
             {

@@ -1,6 +1,8 @@
 //! Keeps users and roles equal. Until the move is finished, the source applies each change first.
 //!
 //! No call returns the hash of a password, so a change that bypassed this cluster needs a snapshot.
+//!
+//! Invariant: a primary never takes users from the source, which may have been wiped or restored.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,7 @@ use store::auth::{AuthState, ROOT};
 use tonic::Code;
 
 use crate::error::{FollowError, Result, reject};
-use crate::follower::Follower;
+use crate::follower::{Follower, FollowerSettings};
 use crate::link::StoreLink;
 
 /// The users with their roles, and the roles with their permissions.
@@ -30,12 +32,17 @@ pub struct UserListing {
 impl UserListing {
     fn from_state(auth: &AuthState) -> Self {
         let text = |name: &[u8]| String::from_utf8_lossy(name).into_owned();
-        let mut listing = Self {
+        Self {
             users: auth.users().map(|it| (text(&it.name), it.roles.clone())).collect(),
             roles: auth.roles().map(|it| (text(&it.name), it.key_permission.clone())).collect(),
-        };
-        listing.roles.entry(ROOT.to_owned()).and_modify(Vec::clear);
-        listing
+        }
+        .normalize()
+    }
+
+    fn normalize(mut self) -> Self {
+        self.roles.entry(ROOT.to_owned()).and_modify(Vec::clear);
+        self.roles.values_mut().for_each(|it| it.sort_by_cached_key(prost::Message::encode_to_vec));
+        self
     }
 }
 
@@ -53,8 +60,7 @@ impl StoreLink {
                 self.call("Auth/RoleGet", pb::AuthRoleGetRequest { role: name.clone() }).await?;
             listing.roles.insert(name, role.perm);
         }
-        listing.roles.entry(ROOT.to_owned()).and_modify(Vec::clear);
-        Ok(listing)
+        Ok(listing.normalize())
     }
 
     /// Returns `None` for etcd 3.4, which lacks the call.
@@ -102,13 +108,21 @@ impl Follower {
     /// Returns whether the users differ, or `None` if only a snapshot can tell whether their
     /// passwords do.
     pub(crate) async fn users_differ(&self, link: &StoreLink) -> Result<Option<bool>> {
-        if let Some(status) = link.auth_status().await? {
+        let status = link.auth_status().await?;
+        if let Some(status) = status
+            && (status != self.auth_status() || status == *self.users_listed_at.lock())
+        {
             return Ok(Some(status != self.auth_status()));
         }
+        // Equal revisions prove nothing: concurrent changes can reach the clusters in different
+        // orders.
         let (theirs, own) = (link.users().await?, self.reader.auth());
-        let differs = theirs != UserListing::from_state(&own);
-        if differs || theirs.users.is_empty() {
-            return Ok(Some(differs));
+        if theirs != UserListing::from_state(&own) {
+            return Ok(Some(true));
+        }
+        if status.is_some() || theirs.users.is_empty() {
+            *self.users_listed_at.lock() = status.unwrap_or_default();
+            return Ok(Some(false));
         }
         let was_enabled = !own.enabled()
             && !link
@@ -118,7 +132,8 @@ impl Follower {
         Ok(was_enabled.then_some(true))
     }
 
-    /// Copies the users if they differ, or with `if_unsure` also if they might.
+    /// Copies the users if they differ, or with `if_unsure` also if they might. In a primary, a
+    /// difference is an error.
     pub(crate) async fn copy_users(
         &self,
         link: &StoreLink,
@@ -126,14 +141,19 @@ impl Follower {
         if_unsure: bool,
     ) -> Result {
         let replaces = Some(self.auth_status());
+        let is_primary = !state.phase().copies_source();
+        let FollowerSettings { election_timeout, request_timeout, .. } = self.settings;
         let mut differs = self.users_differ(link).await?;
         if differs == Some(true) {
             // A member that has forwarded a change is about to apply it here.
-            tokio::time::sleep(self.settings.election_timeout).await;
+            tokio::time::sleep(if is_primary { request_timeout } else { election_timeout }).await;
             differs = self.users_differ(link).await?;
         }
-        if !differs.unwrap_or(if_unsure) || replaces != Some(self.auth_status()) {
+        if !differs.unwrap_or(if_unsure && !is_primary) || replaces != Some(self.auth_status()) {
             return Ok(());
+        }
+        if is_primary {
+            return Err(FollowError::Diverged("the source has other users or roles".to_owned()));
         }
         let users = self.source()?.dialer.snapshot(link).await?.users;
         self.mirror(state, Part::Users(MirroredUsers { replaces, ..users })).await

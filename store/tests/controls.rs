@@ -1,4 +1,4 @@
-//! Tests quotas, the stored limits, the sizes of prefixes, and the background check.
+//! Tests quotas, the stored limits, the sizes of prefixes, seeding, and the background check.
 
 extern crate engram_store as store;
 
@@ -9,10 +9,14 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use prost::Message as _;
+use proto::admin::follow_state::Phase;
 use proto::admin::limit_change_request::Change;
-use proto::admin::{Client, ClientLimit, LimitChangeRequest, PrefixQuota, Repair};
+use proto::admin::{Client, ClientLimit, FollowState, LimitChangeRequest, PrefixQuota, Repair};
 use proto::etcdserverpb::{self as pb, request_op};
 use proto::log::command::Request;
+use proto::log::mirror::Part;
+use proto::log::{KeptRows, Mirror, MirroredEvents, SourceRow};
+use proto::mvccpb::{Event, KeyValue};
 use proto::status::EtcdError;
 use store::engine::{Direction, Memory, Space, WriteBatch};
 use support::session::Session;
@@ -136,4 +140,72 @@ fn missing_row_is_found_in_the_background_and_at_the_next_start() {
     session.reader().verify_part(&[], 1000).unwrap_err();
     assert!(session.reader().damage().is_some());
     assert!(support::session::open(session.engine.clone()).reader().damage().is_some());
+}
+
+/// Returns the compacted revision and the rows of a store, as a snapshot has them.
+fn export(session: &Session) -> (i64, Vec<(i64, SourceRow)>) {
+    let mut rows = Vec::new();
+    let head = session.reader().export::<store::StorageError>(&mut |name, row| {
+        let number = |at| i64::from_be_bytes(name[at..at + 8].try_into().expect("8 bytes"));
+        let kv = KeyValue { mod_revision: number(0), ..KeyValue::decode(row).expect("a row") };
+        let event = Some(Event { r#type: (kv.version == 0).into(), kv: Some(kv), prev_kv: None });
+        rows.push((number(0), SourceRow { event, sub_revision: number(9) as u32 }));
+        Ok(())
+    });
+    (head.expect("memory works").compacted.0, rows)
+}
+
+fn check_seeding(rounds: Vec<[Vec<Request>; 2]>) {
+    let [mut source, mut copy] = [(); 2].map(|()| Session::new(Arc::new(Memory::new())));
+    let mirror = |part| Request::Mirror(Mirror { sequence: 1, part: Some(part) });
+    source.apply(vec![quota("a", 1, true), Request::Put(put("z", 1))]);
+    let state = FollowState { sequence: 1, phase: Phase::Seeding.into(), ..Default::default() };
+    copy.apply(vec![quota("a", 1, true), Request::Follow(state)]);
+    for [before, after] in rounds {
+        let revision = source.apply(before).revision.0;
+        source.apply_one(Request::Compaction(pb::CompactionRequest { revision, physical: false }));
+        source.apply(after);
+        source.compact_step(2);
+        let (compacted, rows) = export(&source);
+        let (kept, later) = rows.split_at(rows.partition_point(|it| it.0 <= compacted));
+        let kept = Part::Kept(KeptRows { rows: kept.iter().map(|it| it.1.clone()).collect() });
+        let events = Part::Events(MirroredEvents {
+            events: later.iter().filter_map(|it| it.1.event.clone()).collect(),
+        });
+        copy.apply([Part::Reset(compacted), kept, events.clone()].map(mirror).into());
+        assert_eq!(
+            copy.apply_one(mirror(events)).result.is_ok(),
+            later.is_empty(),
+            "applied twice"
+        );
+        assert_eq!(
+            copy.apply_one(Request::Put(put("a", 1))).result,
+            Err(EtcdError::NotPrimary.into())
+        );
+        let describe = |it: store::Reader| {
+            (
+                it.hash_kv(store::Revision(0)).ok(),
+                it.lease_keys(store::LeaseId(1)),
+                it.quotas()[0].used_bytes,
+            )
+        };
+        for _ in 0..2 {
+            assert_eq!(describe(copy.reader()), describe(source.reader()));
+            copy.reopen();
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
+
+    #[test]
+    fn each_seeding_yields_the_history_leases_and_quota_usage_of_the_source(
+        rounds in prop::collection::vec(
+            prop::array::uniform2(prop::collection::vec(request(), 1..12)),
+            1..4,
+        )
+    ) {
+        check_seeding(rounds);
+    }
 }

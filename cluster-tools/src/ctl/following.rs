@@ -16,6 +16,9 @@ use super::show::{Doc, MapBuilder};
 use crate::ToolError;
 use crate::catalogue::Id;
 
+/// `--wait` ends if a problem lasts for this many polls, which is at least ten seconds.
+const FAILED_POLLS_MAX: u32 = 50;
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum FollowVerb {
     /// Show which cluster is the primary, and how far the other is behind.
@@ -71,7 +74,7 @@ pub(crate) async fn run(global: &Global, verb: FollowVerb) -> Result<(), ToolErr
     let mut global = global.clone();
     // The checks of a switch read both stores completely.
     global.dialing.request_timeout.take_if(|_| action != Action::Status);
-    let mut client = connect(&global).await?;
+    let (mut client, mut failures) = (connect(&global).await?, 0);
     loop {
         let response = match client.follow(FollowRequest { action: action.into(), force }).await {
             Err(status) if status.code() == Code::FailedPrecondition => {
@@ -81,7 +84,8 @@ pub(crate) async fn run(global: &Global, verb: FollowVerb) -> Result<(), ToolErr
         }?;
         let state = response.state.clone().unwrap_or_default();
         let fails = !(state.alarm.is_empty() && problem(&response).is_empty());
-        let is_copying = state.phase() == Phase::Seeding && (!fails || state.sequence == 0);
+        failures = if fails { failures + 1 } else { 0 };
+        let is_copying = state.phase() == Phase::Seeding && failures < FAILED_POLLS_MAX;
         if !(is_copying && matches!(verb, FollowVerb::Status { wait: true })) {
             global.output.show_line(|| document(&response), || describe(&response))?;
             return if fails && action == Action::Status {
@@ -139,8 +143,8 @@ fn describe(response: &FollowResponse) -> String {
             }
             Phase::Following => "following: writes are rejected",
             Phase::Switching | Phase::Returning => "switching: writes wait",
-            Phase::Primary if !state.alarm.is_empty() => {
-                "primary: the source is no longer kept current"
+            Phase::Primary if !state.alarm.is_empty() || !problem(response).is_empty() => {
+                "primary: this cluster accepts the writes, but cannot update the source"
             }
             Phase::Primary => {
                 "primary: this cluster accepts the writes, and keeps the source current"

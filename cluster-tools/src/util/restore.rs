@@ -56,8 +56,12 @@ pub(super) struct Bump {
     mark_compacted: bool,
     /// Give every lease at least this much time, such as 1h, so that none expires before `ctl
     /// migrate` runs.
-    #[arg(long, value_parser = |text: &str| go_text::duration::parse_unsigned(text).map_err(|_| "expected a duration such as 1h"))]
+    #[arg(long, value_parser = parse_grace)]
     lease_grace: Option<std::time::Duration>,
+}
+
+fn parse_grace(text: &str) -> Result<std::time::Duration, &'static str> {
+    go_text::duration::parse_unsigned(text).map_err(|_| "expected a duration such as 1h")
 }
 
 /// Restores a snapshot to a new data directory.

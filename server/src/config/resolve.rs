@@ -42,7 +42,6 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
     let rejection = check_flags(&given, &mut warnings);
     let (timing, tls) = (Timing::read(&values)?, TlsSettings::read(&values, &mut warnings)?);
     let urls = Urls::read(&values, machine, &tls, &mut warnings)?;
-    let gates = gates::resolve(values.text("feature-gates"), &mut warnings)?;
     check_unused_flags(&values, &mut warnings)?;
     let (initial_cluster, bootstrap_error) =
         initial_cluster(&values, values.text("name"), &urls.advertise_peer, rejection);
@@ -59,7 +58,7 @@ pub fn resolve(mut given: FlagValues, machine: &dyn Machine) -> Result<Resolutio
         advertise_client_urls: urls.advertise_client,
         listen_peer_urls: urls.listen_peer,
         advertise_peer_urls: urls.advertise_peer,
-        gates,
+        gates: gates::resolve(values.text("feature-gates"), &mut warnings)?,
         listen_metrics_urls: urls.listen_metrics,
         tls,
         sockets: SocketOptions { reuse_port: values.switch("socket-reuse-port") },

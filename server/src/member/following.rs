@@ -53,6 +53,16 @@ impl Member {
         });
     }
 
+    /// Catches up before a call is authorized that the source will run as root. Permissions depend
+    /// on the keys of leases too.
+    pub(crate) async fn refresh_permissions(&self) -> Result<(), ServeError> {
+        self.follower.check_readable()?;
+        if self.follower.phase().copies_source() && self.reader.auth_enabled() {
+            self.linearize().await?;
+        }
+        Ok(())
+    }
+
     /// Serves a method of the Lease service that changes no key, in the cluster that times the
     /// leases.
     pub(crate) async fn call_leases<

@@ -89,6 +89,8 @@ pub struct Member {
     pub(crate) history: history::CounterHistory,
     pub(crate) reporting: reports::Reporting,
     pub(crate) follower: follow::Follower,
+    /// Makes changes of users reach this cluster and its source in the same order.
+    user_changes: tokio::sync::Mutex<()>,
     archivers: OnceLock<Vec<archive::Archiver>>,
     /// The certificates whose expiry is reported.
     pub(crate) tls: OnceLock<Tls>,

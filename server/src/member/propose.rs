@@ -5,11 +5,11 @@
 
 use std::sync::atomic::Ordering;
 
-use follow::ForwardOutcome;
+use follow::{ForwardOutcome, WriteKind};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use proto::log::{Command, CommandHeader, command};
-use proto::status::EtcdError;
+use proto::status::{Code, EtcdError};
 use store::auth::Call;
 use store::{Response, Revision};
 
@@ -61,6 +61,11 @@ impl Member {
         caller: &Caller,
         request: command::Request,
     ) -> Result<CommandReply, ServeError> {
+        let involves_source =
+            self.follower.is_active() && WriteKind::of(&request) != WriteKind::Own;
+        if involves_source && self.config.follow.forwards_writes {
+            Box::pin(self.refresh_permissions()).await?;
+        }
         let identity = match self.authorize_proposal(caller, Call::from_command(&request)).await {
             Err(ServeError::Etcd(error)) => {
                 return Err(self.rejection_error(error, &request).into());
@@ -68,7 +73,7 @@ impl Member {
             result => result?,
         };
         self.check_space(cost_bytes(&request)).await?;
-        if self.follower.is_active() {
+        if involves_source {
             return Box::pin(self.propose_with_source(&identity, caller, request)).await;
         }
         self.propose_as(&identity, caller.author(), self.hash_password(request).await?, 0).await
@@ -84,6 +89,9 @@ impl Member {
         self.check_size(&request)?;
         self.reader.check_alarms(&request)?;
         let hashed = self.hash_password(request.clone()).await?;
+        let changes_users = WriteKind::of(&request) == WriteKind::Shared
+            && !matches!(request, command::Request::Compaction(_));
+        let _turn = if changes_users { Some(self.user_changes.lock().await) } else { None };
         loop {
             let accepted = match self.follower.forward(&request).await? {
                 ForwardOutcome::Done(response, revision) => {
@@ -94,10 +102,13 @@ impl Member {
             };
             match (self.propose_as(identity, caller.author(), hashed.clone(), 0).await, accepted) {
                 (Err(ServeError::Etcd(EtcdError::NotPrimary)), _) => {}
-                // The leader has copied the change already, or will do so.
-                (Err(_), Some(response)) => {
+                // The leader has copied the change already.
+                (Err(ServeError::Etcd(error)), Some(response))
+                    if matches!(error.code(), Code::FailedPrecondition | Code::OutOfRange) =>
+                {
                     return Ok(CommandReply { response, revision: self.reader.revision() });
                 }
+                (Err(_), Some(_)) => return Err(EtcdError::Timeout.into()),
                 (result, _) => return result,
             }
         }

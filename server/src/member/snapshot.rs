@@ -29,25 +29,25 @@ impl Member {
         is_cancelled: &dyn Fn() -> bool,
         open: impl FnOnce(u64) -> W,
     ) -> Result<(W, [u8; 32]), SnapshotError> {
-        let members = members(self);
+        let (members, downgrade) = (members(self), self.reader().downgrade_target());
         let check =
             || if is_cancelled() { Err(io::Error::other("cancelled").into()) } else { Ok(()) };
         let layout = SnapshotLayout::measure::<SnapshotError>(|add| {
             let head =
                 export.read_lengths(&mut |name, row| check().and_then(|()| add(name, row)))?;
-            Ok(contents(head, members.clone()))
+            Ok(contents(head, members.clone(), downgrade.as_deref()))
         })?;
         let mut output = open(layout.total_bytes);
         let checksum = layout.write(&mut output, |add| {
             let head = export.read(&mut |name, row| check().and_then(|()| add(name, row)))?;
-            Ok(contents(head, members))
+            Ok(contents(head, members, downgrade.as_deref()))
         })?;
         Ok((output, checksum))
     }
 }
 
 /// Converts everything except the key history to the form in which etcd stores it.
-fn contents(head: ExportedHead, members: Vec<StoredMember>) -> Contents {
+fn contents(head: ExportedHead, members: Vec<StoredMember>, downgrade: Option<&str>) -> Contents {
     let revision = |revision: store::Revision| Some(revision.0).filter(|number| *number >= 0);
     let leases = head.leases.iter().map(|lease| EtcdLease {
         id: lease.id.0,
@@ -59,8 +59,8 @@ fn contents(head: ExportedHead, members: Vec<StoredMember>) -> Contents {
         term: head.applied.term,
         scheduled_compaction: revision(head.compacted),
         finished_compaction: revision(head.finished),
-        storage_version: STORAGE_VERSION.to_owned(),
-        cluster_version: CLUSTER_VERSION.to_owned(),
+        storage_version: downgrade.unwrap_or(STORAGE_VERSION).to_owned(),
+        cluster_version: downgrade.unwrap_or(CLUSTER_VERSION).to_owned(),
         leases: leases.collect(),
         alarms: head.alarms,
         auth_enabled: head.auth.enabled(),

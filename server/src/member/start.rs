@@ -105,6 +105,7 @@ impl Member {
             audit: Default::default(),
             history: Default::default(),
             reporting: Default::default(),
+            user_changes: Default::default(),
             archivers: OnceLock::new(),
             tls: OnceLock::new(),
             single_threaded,

@@ -92,7 +92,7 @@ impl EntryApplier {
             Some(Part::Kept(kept)) if phase == Phase::Seeding => self.copy_kept_rows(&kept.rows),
             Some(Part::Events(part)) if phase.copies_source() => self.copy_events(&part.events),
             Some(Part::Leases(leases)) if phase.copies_source() => self.copy_leases(leases),
-            Some(Part::Users(users)) => self.copy_users(users),
+            Some(Part::Users(users)) if phase.copies_source() => self.copy_users(users),
             Some(Part::Report(report)) => {
                 self.write_follow_state(FollowState {
                     report: Some(report.clone()),

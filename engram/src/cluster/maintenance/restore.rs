@@ -97,15 +97,7 @@ impl RestoreCommand {
         let running = list_running(&contacts, present.as_ref().map(|it| &it.state.server), server)?;
 
         let mut plan = describe_plan(&backup, server, is_foreign);
-        let url = staged
-            .state
-            .given
-            .read()?
-            .backup_url
-            .filter(|url| !["", "none", &source].contains(&url.as_str()));
-        plan.extend(url.map(|url| {
-            format!("Write backups to {url}, and prune it. For a trial, add --backup-url=none.")
-        }));
+        plan.extend(describe_other_archive(&staged.state.given, &source)?);
         plan.extend(present.map(|_| format!("Set the present data aside, in {folder}.")));
         if !running.is_empty() {
             plan.push(format!("Stop {}. They can then join again.", join_names(running)));
@@ -152,6 +144,12 @@ fn describe_plan(backup: &Manifest, server: &ServerRecord, is_foreign: bool) -> 
         format!("Make this machine the only server, as {} at {}.", server.name, server.api_url()),
         "Raise the revision, so that all clients list their data again.".to_owned(),
     ]
+}
+
+/// Warns that a cluster from a copy of its archive writes to the original.
+fn describe_other_archive(given: &GivenSettings, source: &str) -> Result<Option<String>> {
+    let url = given.read()?.backup_url.filter(|url| !["", "none", source].contains(&url.as_str()));
+    Ok(url.map(|url| format!("Write backups to {url}. For a trial, add --backup-url=none.")))
 }
 
 /// Returns the new server. The command line takes precedence over the settings of the folder's

@@ -60,13 +60,18 @@ async fn a_standby_that_a_compaction_has_overtaken_says_so_and_starts_from_a_new
 
 #[tokio::test]
 async fn a_standby_keeps_its_data_when_the_source_goes_back() {
-    let (mut source, empty) = (Side::engram("").await, Side::engram("").await);
-    source.ok("put a 1").await;
-    let standby = source.follower("").await;
-    source.restore(&empty, "").await;
-    standby.until("follow status", "ALARM: the source has gone back from revision 2 to 1").await;
-    standby.fails("get a", "diverged").await;
-    assert_eq!(standby.ok("get a --consistency=s").await, "a\n1\n");
+    for (flags, alarm) in [
+        ("", "has gone back from revision 2 to 1"),
+        ("--bump-revision=50 --mark-compacted", "was restored"),
+    ] {
+        let (mut source, empty) = (Side::engram("").await, Side::engram("").await);
+        source.ok("put a 1").await;
+        let standby = source.follower("").await;
+        source.restore(&empty, flags).await;
+        standby.until("follow status", &format!("ALARM: the source {alarm}")).await;
+        standby.fails("get a", "diverged").await;
+        assert_eq!(standby.ok("get a --consistency=s").await, "a\n1\n");
+    }
 }
 
 #[tokio::test]
@@ -101,6 +106,7 @@ async fn the_source_needs_root_but_a_front_grants_each_user_only_their_rights() 
     let weak = Side::engram(&source.follow_flags(&flags("ann"))).await;
     weak.until("follow status", "needs an account with the root role").await;
     weak.fails("put a 1", "still copying").await;
+    weak.fails("member remove 1", "still copying").await;
     weak.fails("get a --consistency=s", "still copying").await;
     let mut front = source.follower(&flags("root")).await;
     front.all("user add bob:y; user grant-role bob r").await;
@@ -110,6 +116,11 @@ async fn the_source_needs_root_but_a_front_grants_each_user_only_their_rights() 
         side.fails("put b 1", "permission denied").await;
     }
     front.fails("follow switch", "permission denied").await;
+    front.login = "--user=root:x";
+    std::fs::write(&file, "wrong").unwrap();
+    front.process.kill().await;
+    front.start_again(&source.follow_flags(&flags("root"))).await;
+    front.fails("follow promote --yes", "may still run").await;
 }
 
 #[tokio::test]

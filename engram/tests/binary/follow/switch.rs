@@ -77,3 +77,26 @@ async fn a_foreign_write_stops_the_replay_until_the_source_is_restored() {
     front.ok("follow switch --back").await;
     assert_eq!(source.ok("get a --from-key").await, "a\n3\n");
 }
+
+#[tokio::test]
+async fn a_primary_raises_the_alarm_instead_of_taking_users_from_the_source() {
+    let source = Side::engram("").await;
+    source.ok("user add ann:x").await;
+    let front = source.follower("--forward-writes").await;
+    front.ok("follow switch --force").await;
+    source.ok("user delete ann").await;
+    front.until("follow status", "ALARM: the source has other users").await;
+    front.until("endpoint status", "SOURCE_DIVERGED").await;
+    front.ok("user get ann").await;
+}
+
+#[tokio::test]
+async fn a_reused_lease_id_returns_with_its_new_ttl() {
+    let source = Side::engram("").await;
+    source.grant(1, 3600).await;
+    let front = source.follower("--forward-writes").await;
+    front.all("put a 1 --lease=1; follow switch --force; lease revoke 1").await;
+    front.grant(1, 300).await;
+    front.all("put a 2 --lease=1; follow switch --back").await;
+    assert_lines(&source.ok("lease timetolive 1").await, &["TTL(300s)"]);
+}

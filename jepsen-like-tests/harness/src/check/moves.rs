@@ -69,7 +69,8 @@ async fn run_round(
 ) -> Result<()> {
     let rig = MoveRig::start(&programs.engram, etcd, folder).await?;
     let sites = rig.sites.clone();
-    let mut round = MoveRound { rig, random: ChaCha8Rng::seed_from_u64(seed), has_faults };
+    let is_old = sites[ETCD.start].status().await?.version.as_str() < "3.6";
+    let mut round = MoveRound { rig, is_old, random: ChaCha8Rng::seed_from_u64(seed), has_faults };
     round.inject_in(Phase::Seeding).await?;
     let traffic = Traffic::start(TrafficPlan {
         sites: sites[ENGRAM].to_vec(),
@@ -84,6 +85,10 @@ async fn run_round(
     .await?;
     let load = traffic.load.clone();
     let mut has_returned = false;
+    if is_old && !has_faults {
+        let rejection = command(&sites[0], Action::Switch, false).await;
+        ensure!(format!("{rejection:?}").contains("can change its users"), "{rejection:?}");
+    }
     for (steady, action, passing) in [
         (Phase::Following, Action::Switch, Phase::Switching),
         (Phase::Primary, Action::SwitchBack, Phase::Returning),
@@ -106,6 +111,8 @@ async fn run_round(
 
 struct MoveRound {
     rig: MoveRig,
+    /// Whether the release of etcd needs a forced switch, because it has users.
+    is_old: bool,
     random: ChaCha8Rng,
     has_faults: bool,
 }
@@ -114,14 +121,19 @@ impl MoveRound {
     /// Switches despite a fault in the middle. Returns false if etcd has diverged.
     async fn switch(&mut self, action: Action, passing: Phase) -> Result<bool> {
         let site = self.rig.sites[self.random.random_range(ENGRAM)].clone();
-        let (first, injected) = tokio::join!(command(&site, action), self.inject_in(passing));
+        let force = self.is_old;
+        let is_up =
+            async || command(&site, Action::Status, false).await.map_err(|error| error.to_string());
+        until("the member", STEP_TIMEOUT, is_up).await?;
+        let (first, injected) =
+            tokio::join!(command(&site, action, force), self.inject_in(passing));
         injected?;
         match first {
             Ok(response) => println!("  {action:?}: writes waited {} ms", response.pause_us / 1000),
             Err(error) if self.has_faults => println!("  {error}"),
             Err(error) => return Err(error),
         }
-        until("the switch", STEP_TIMEOUT, async || match command(&site, action).await {
+        until("the switch", STEP_TIMEOUT, async || match command(&site, action, force).await {
             Ok(_) => Ok(true),
             Err(error)
                 if action == Action::SwitchBack && error.to_string().contains("have diverged") =>
@@ -141,7 +153,7 @@ impl MoveRound {
         }
         let reached = tokio::time::timeout(Duration::from_secs(8), async {
             let read_phase = async || {
-                Some(command(&self.rig.sites[0], Action::Status).await.ok()?.state?.phase())
+                Some(command(&self.rig.sites[0], Action::Status, false).await.ok()?.state?.phase())
             };
             while read_phase().await != Some(phase) {
                 pause(Duration::from_millis(2)).await;

@@ -51,15 +51,7 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
         }
         Suite::Ctl => compare_ctl(&programs).await,
         Suite::Gateway { seed, requests } => run_gateway(&programs, seed, requests).await,
-        Suite::Metrics { prometheus } => {
-            let folder = tempfile::tempdir()?;
-            let outcome = metrics::run(&programs, folder.path(), prometheus).await?;
-            for finding in &outcome.findings {
-                println!("  {finding}");
-            }
-            let failed = outcome.findings.len() as u64;
-            finish("metrics", outcome.passed, failed, "engram-harness metrics")
-        }
+        Suite::Metrics { prometheus } => run_metrics(&programs, prometheus).await,
         Suite::Etcdctl { only } => run_etcdctl(&programs, only.as_deref()).await,
         Suite::Silent { connections } => {
             let folder = tempfile::tempdir()?;
@@ -135,6 +127,16 @@ fn report_summary(
     }
     let repeat_command = format!("engram-harness {suite} --seed {seed} {flags}");
     finish(suite, summary.passed, summary.failed, &repeat_command)
+}
+
+async fn run_metrics(programs: &Programs, prometheus: Option<std::path::PathBuf>) -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let outcome = metrics::run(programs, folder.path(), prometheus).await?;
+    for finding in &outcome.findings {
+        println!("  {finding}");
+    }
+    let failed = outcome.findings.len() as u64;
+    finish("metrics", outcome.passed, failed, "engram-harness metrics")
 }
 
 async fn run_known_faults(programs: &Programs, short: bool) -> Result<()> {

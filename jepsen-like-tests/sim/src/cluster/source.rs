@@ -114,6 +114,7 @@ impl SourceDialer for SimDialer {
         let compacted = head.map_err(|error| Status::unavailable(error.to_string()))?.compacted.0;
         Ok(SourceSnapshot {
             compacted,
+            restored_at: 0,
             users: Default::default(),
             rows: Box::pin(futures::stream::iter(rows)),
         })

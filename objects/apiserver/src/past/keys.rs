@@ -119,7 +119,8 @@ impl ObjectSelection {
             }
     }
 
-    /// Returns the key of an imaginary selected object, if the selection is a whole resource in one namespace.
+    /// Returns the key of an imaginary selected object, if the selection is a whole resource in one
+    /// namespace.
     pub(super) fn sample_key(&self, layout: &KeyLayout) -> Option<String> {
         Self { name: "any".to_owned(), ..self.clone() }
             .named_key(layout)

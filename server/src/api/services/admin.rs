@@ -234,7 +234,9 @@ impl Admin for AdminService {
         let command = tokio::spawn(async move {
             let entry = member.audit.begin(&caller, || actions::follow(request));
             let run = async {
-                member.authorize(&caller, Call::Administration).await?;
+                if request != pb::FollowRequest::default() || !member.follower.awaits_users() {
+                    member.authorize(&caller, Call::Administration).await?;
+                }
                 let result =
                     Box::pin(member.follower.command(request, archive::now_ms() * 1000)).await;
                 result.map_err(|error| ServeError::Precondition(error.to_string()))

@@ -93,6 +93,10 @@ impl Lease for LeaseService {
         self.0.authorize(&caller, call).await?;
         let locally = || self.0.leases().time_to_live(&self.0, request);
         let mut response = self.0.call_leases("Lease/LeaseTimeToLive", request, locally).await?;
+        if request.keys && self.0.follower.is_active() {
+            self.0.refresh_permissions().await?;
+            self.0.authorize(&caller, call).await?;
+        }
         // Compat: if users or roles changed while the keys were listed, fail instead of returning
         // the keys.
         let reader = self.0.reader();

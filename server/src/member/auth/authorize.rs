@@ -40,8 +40,13 @@ impl Member {
         caller: &Caller,
         call: Call<'_>,
     ) -> Result<CallerIdentity, ServeError> {
-        if !self.reader().auth_enabled() || matches!(caller.credential(), CallerCredential::Member)
+        if matches!(call, Call::Administration)
+            && !caller.is_member()
+            && self.follower.awaits_users()
         {
+            return Err(EtcdError::Seeding.into());
+        }
+        if !self.reader().auth_enabled() || caller.is_member() {
             return Ok(CallerIdentity::default());
         }
         let user = self.user(caller).await?;

@@ -33,7 +33,9 @@ pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
     FIRST.iter().position(|plural| key.is(plural)).unwrap_or(otherwise)
 }
 
-/// Returns whether an object is created before its owners, and gets its references to them afterwards. Their controllers would otherwise replace it at once: with an empty volume, a new password or a second run.
+/// Returns whether an object is created before its owners, and gets its references to them
+/// afterwards. Their controllers would otherwise replace it at once: with an empty volume, a new
+/// password or a second run.
 pub(super) fn precedes_owners(key: &ObjectKey<'_>, value: &Value) -> bool {
     let owners = items(value, "metadata.ownerReferences");
     ["persistentvolumeclaims", "secrets", "jobs"].iter().any(|plural| key.is(plural))

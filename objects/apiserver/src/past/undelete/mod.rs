@@ -2,7 +2,9 @@
 //!
 //! Invariants: each object is created as the user, through authorization, admission and validation,
 //! so no live object is overwritten. Owners precede their dependents, and keep their UIDs, so the
-//! garbage collector leaves the dependents alone. Repeating a request is safe. `kinds` has the exceptions: objects that precede their owners, and the new `default` ServiceAccount of a restored namespace, which gets the former settings.
+//! garbage collector leaves the dependents alone. Repeating a request is safe. `kinds` has the
+//! exceptions: objects that precede their owners, and the new `default` ServiceAccount of a
+//! restored namespace, which gets the former settings.
 
 mod kinds;
 mod plan;
@@ -132,7 +134,8 @@ impl<'a> Undeletion<'a> {
         }
     }
 
-    /// Completes the objects that precede their owners, and returns a note for each that stays without them.
+    /// Completes the objects that precede their owners, and returns a note for each that stays
+    /// without them.
     async fn attach_to_owners(&self) -> Vec<String> {
         let mut notes = Vec::new();
         for (key, patch) in &self.unowned {
