@@ -119,7 +119,7 @@ fn problem(response: &FollowResponse) -> &str {
 fn document(response: &FollowResponse) -> Doc {
     let state = response.state.clone().unwrap_or_default();
     MapBuilder::new()
-        .with("phase", &state.phase().as_str_name().to_lowercase())
+        .with("phase", state.phase().as_str_name().to_lowercase())
         .with("forwards_writes", response.forwards_writes)
         .with("revision", response.revision)
         .with("source_revision", response.source_revision)

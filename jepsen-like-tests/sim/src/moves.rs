@@ -64,6 +64,25 @@ async fn interrupt_switch(cluster: &SimCluster) {
     }
 }
 
+/// Crashes all members in the middle of a switch, so that only the next leader can end it.
+async fn crash_in_switch(cluster: &Arc<SimCluster>, action: Action, dice: &mut Dice) {
+    let delay = dice.millis(0, 20);
+    let is_switching = async {
+        while state(cluster).phase().before_switch().is_none() {
+            clock::pass(std::time::Duration::from_millis(2)).await;
+        }
+        clock::pass(delay).await;
+    };
+    tokio::select! {
+    _ = request(cluster, action, dice) => return,
+    () = is_switching => {}
+    }
+    for member in cluster.running() {
+        cluster.crash(member, dice).await;
+    }
+    cluster.start(&cluster.down()).await;
+}
+
 async fn request(cluster: &SimCluster, action: Action, dice: &mut Dice) -> Result<(), String> {
     clock::pass(dice.millis(10, 1_000)).await;
     let process = cluster.process(dice.below(cluster.size())).ok_or("the member is down")?;
@@ -85,10 +104,13 @@ fn state(cluster: &SimCluster) -> FollowState {
 }
 
 /// Checks that the healed clusters can switch in both directions, and finishes the move.
-pub(crate) async fn finish(cluster: &SimCluster, plan: &SimPlan) {
+pub(crate) async fn finish(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     let Some(source) = &cluster.source else { return };
     let (world, mut dice) = (&cluster.world, cluster.world.dice("end of the move"));
     for action in [Action::Switch, Action::SwitchBack, Action::Switch, Action::Finish] {
+        if action != Action::Finish && dice.chance(400) {
+            crash_in_switch(cluster, action, &mut dice).await;
+        }
         let deadline = Instant::now() + 4 * LIVENESS_TIMEOUT;
         while let Err(error) = request(cluster, action, &mut dice).await {
             let state = state(cluster);
