@@ -23,7 +23,10 @@ holds() {
 }
 
 soon() {
-  for _ in {1..240}; do "$@" &>/dev/null && return || sleep 0.5; done
+  for _ in {1..240}; do
+    if "$@" &>/dev/null; then return; fi
+    sleep 0.5
+  done
   "$@"
 }
 

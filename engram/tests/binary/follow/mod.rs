@@ -7,6 +7,7 @@ mod switch;
 use futures::{StreamExt as _, stream};
 use proto::etcdserverpb as pb;
 
+use crate::cluster::rig::wait_until;
 use crate::shell::{Shell, assert_lines, identity};
 use crate::support::{Process, command, free_ports};
 
@@ -127,7 +128,13 @@ impl Side {
 
     /// Waits until this cluster has the revision and the hash of another.
     async fn until_equal(&self, other: &Self) {
-        let expected = other.ok("endpoint hashkv").await;
-        self.until("endpoint hashkv", &expected.replace(&other.url(), &self.url())).await;
+        let hash = async |it: &Self| {
+            let (is_ok, text) = it.shell.run(&it.line("endpoint hashkv")).await;
+            is_ok.then(|| text.replace(&it.url(), ""))
+        };
+        wait_until("equal hashes", async || {
+            hash(self).await.zip(hash(other).await).is_some_and(|(a, b)| a == b)
+        })
+        .await;
     }
 }
