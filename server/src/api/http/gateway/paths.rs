@@ -38,6 +38,8 @@ pub(super) const ADMIN_PATHS: &[GatewayPath] = &[
     entry("/v3/engram/limit/list", ADMIN, "LimitList"),
     entry("/v3/engram/limit/change", ADMIN, "LimitChange"),
     entry("/v3/engram/repair/reset", ADMIN, "RepairReset"),
+    entry("/v3/engram/follow", ADMIN, "Follow"),
+    entry("/v3/engram/replay", ADMIN, "Replay"),
 ];
 
 /// The paths of etcd's gateway.
