@@ -22,7 +22,7 @@ use crate::link::StoreLink;
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
-/// What a client's command changes.
+/// The part of the state that a client's command changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum WriteKind {
     /// Keys or leases.
@@ -53,7 +53,7 @@ impl WriteKind {
     }
 }
 
-/// What became of a write that was offered to the source.
+/// The result of forwarding a write to the source.
 pub enum ForwardOutcome {
     /// The source has not applied it, and this cluster decides.
     NotSent,

@@ -90,6 +90,7 @@ kill "$first" && wait "$first"
 for step in switch 'switch --back' switch 'finish --yes'; do
   read -ra words <<<"$step"
   holds "$step" ctl follow "${words[@]}"
+  # Each phase lasts twice the lock's TTL, so that a missed renewal loses the lock.
   sleep 10
 done
 touch stop

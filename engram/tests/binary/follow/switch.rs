@@ -27,7 +27,7 @@ async fn a_lock_survives_a_switch_and_a_switch_back_and_the_finished_source_reje
     let lock = front.ok("get --prefix l/").await;
     for words in ["follow switch", "follow switch --back", "follow switch"] {
         front.ok(words).await;
-        // A longer lease that nobody renews shows that enough time has passed.
+        // The test waits for a lease to expire whose TTL is longer than that of the lock.
         front.grant(7, 7).await;
         front.ok("put timer 1 --lease=7").await;
         front.until("lease timetolive 7", "expired").await;
