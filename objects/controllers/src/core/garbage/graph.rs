@@ -29,6 +29,8 @@ pub(super) struct ObservedObject {
     pub(super) owners: Vec<OwnerReference>,
     pub(super) finalizers: Vec<String>,
     pub(super) deleting: bool,
+    /// The number of this observation in the graph.
+    observation: u64,
 }
 
 impl ObservedObject {
@@ -44,6 +46,7 @@ impl ObservedObject {
             owners: meta.owner_references.clone().unwrap_or_default(),
             finalizers: meta.finalizers.clone().unwrap_or_default(),
             deleting: meta.deletion_timestamp.is_some(),
+            observation: 0,
         })
     }
 
@@ -74,8 +77,9 @@ pub(super) struct Graph {
     /// The UIDs of the dependents, keyed by the owner's UID.
     dependents: HashMap<String, HashSet<String>>,
     /// The owners that the server confirmed as absent, each with the namespace in which it was
-    /// looked up.
-    gone: HashSet<String>,
+    /// looked up, and with the number of observations before that lookup.
+    gone: HashMap<String, u64>,
+    observations: u64,
 }
 
 /// The maximum number of absent owners to remember. At the limit the set is cleared, and owners are
@@ -86,7 +90,8 @@ impl Graph {
     /// Records the current state of an object. Returns the UIDs of the objects to examine.
     pub(super) fn observe(&mut self, object: ObservedObject) -> Vec<String> {
         let uid = object.uid.clone();
-        let object = Arc::new(object);
+        self.observations += 1;
+        let object = Arc::new(ObservedObject { observation: self.observations, ..object });
         let old = self.objects.insert(uid.clone(), object.clone());
         let owners_before = old.as_ref().map(|o| o.owners.clone()).unwrap_or_default();
         let mut work = Vec::new();
@@ -144,17 +149,28 @@ impl Graph {
         uids.filter_map(|uid| self.objects.get(uid).cloned()).collect()
     }
 
-    /// Records that the server confirmed that the namespace does not have this owner.
-    pub(super) fn note_gone(&mut self, owner: &OwnerReference, namespace: &str) {
+    /// Returns the number of observations so far.
+    pub(super) fn observations(&self) -> u64 {
+        self.observations
+    }
+
+    /// Records that the namespace did not have this owner after so many observations.
+    pub(super) fn note_gone(&mut self, owner: &OwnerReference, namespace: &str, observations: u64) {
         if self.gone.len() >= GONE_MAX {
             self.gone.clear();
         }
-        self.gone.insert(owner_identity(owner, namespace));
+        self.gone.insert(owner_identity(owner, namespace), observations);
     }
 
-    /// Returns whether the server confirmed that the namespace does not have this owner.
-    pub(super) fn is_gone(&self, owner: &OwnerReference, namespace: &str) -> bool {
-        self.gone.contains(&owner_identity(owner, namespace))
+    /// Returns whether the server confirmed the owner's absence after the dependent was observed.
+    /// An earlier absence proves nothing, because an undeleted owner has its former UID.
+    pub(super) fn is_gone(
+        &self,
+        owner: &OwnerReference,
+        namespace: &str,
+        dependent: &ObservedObject,
+    ) -> bool {
+        self.gone.get(&owner_identity(owner, namespace)) >= Some(&dependent.observation)
     }
 
     /// Returns whether the owner has been observed in a valid namespace for the dependent and is
@@ -233,7 +249,11 @@ mod tests {
         graph.observe(observed(json!({"uid": "o"})));
         graph.observe(owned("d", "o"));
         assert_eq!(graph.remove("o"), ["d"]);
-        assert!(!graph.is_gone(&owned("d", "o").owners[0], ""), "only the server can confirm that");
+        let dependent = graph.get("d").unwrap();
+        assert!(
+            !graph.is_gone(&dependent.owners[0], "", &dependent),
+            "only the server can confirm that"
+        );
     }
 
     #[test]
@@ -241,8 +261,20 @@ mod tests {
         let mut graph = Graph::default();
         let right = owned("d", "o").owners.remove(0);
         let wrong = OwnerReference { name: "other".into(), ..right.clone() };
-        graph.note_gone(&wrong, "");
-        assert!(graph.is_gone(&wrong, "") && !graph.is_gone(&right, ""));
+        graph.note_gone(&wrong, "", 0);
+        let is_gone = |owner| graph.is_gone(owner, "", &owned("d", "o"));
+        assert!(is_gone(&wrong) && !is_gone(&right));
+    }
+
+    #[test]
+    fn an_owner_is_looked_up_again_for_an_undeleted_dependent() {
+        let (mut graph, owner) = (Graph::default(), owned("d", "o").owners.remove(0));
+        graph.observe(owned("d", "o"));
+        graph.note_gone(&owner, "", graph.observations());
+        assert!(graph.is_gone(&owner, "", &graph.get("d").unwrap()));
+        graph.remove("d");
+        graph.observe(owned("d", "o"));
+        assert!(!graph.is_gone(&owner, "", &graph.get("d").unwrap()));
     }
 
     #[test]

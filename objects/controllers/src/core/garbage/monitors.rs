@@ -20,8 +20,13 @@ use super::graph::ObservedObject;
 /// The verbs that a resource must support to be garbage collected.
 const REQUIRED_VERBS: [&str; 3] = ["list", "watch", "delete"];
 
+/// The UIDs that the watches of a resource have reported, in any of its versions.
+type SeenUids = Arc<Mutex<HashSet<String>>>;
+
 /// One watched resource.
 struct Monitor {
+    version: String,
+    seen: SeenUids,
     stop: CancellationToken,
     synced: watch::Receiver<bool>,
 }
@@ -58,7 +63,7 @@ impl Monitors {
         }
     }
 
-    /// Starts watches for new resources and stops the watches of removed resources.
+    /// Starts watches for new resources and versions, and stops those of removed ones.
     pub(super) async fn discover(&self) -> Result<(), kube::Error> {
         let resources = discover(&self.context.client).await?;
         let mut known = HashMap::new();
@@ -72,7 +77,12 @@ impl Monitors {
             }
             let name = resource.dotted();
             wanted.insert(name.clone());
-            running.entry(name).or_insert_with(|| self.monitor(resource));
+            let former = running.get(&name);
+            if former.is_none_or(|it| it.version != resource.api.version) {
+                former.inspect(|it| it.stop.cancel());
+                let seen = former.map(|it| Arc::clone(&it.seen)).unwrap_or_default();
+                running.insert(name, self.monitor(resource, seen));
+            }
         }
         running.retain(|name, monitor| {
             let stays = wanted.contains(name);
@@ -85,16 +95,17 @@ impl Monitors {
         Ok(())
     }
 
-    fn monitor(&self, resource: Arc<ResourceType>) -> Monitor {
+    fn monitor(&self, resource: Arc<ResourceType>, seen: SeenUids) -> Monitor {
+        let version = resource.api.version.clone();
         let stop = self.context.shutdown.child_token();
         let (done, synced) = watch::channel(false);
         // Controllers request their informers at startup, long before discovery completes, so any
         // shared cache already exists.
         match self.context.informers.running(&resource.api.group, &resource.api.plural) {
             Some(cache) => self.share(cache, resource, done),
-            None => self.watch(resource, stop.clone(), done),
+            None => self.watch(resource, Arc::clone(&seen), stop.clone(), done),
         }
-        Monitor { stop, synced }
+        Monitor { version, seen, stop, synced }
     }
 
     fn share(
@@ -127,14 +138,14 @@ impl Monitors {
     fn watch(
         &self,
         resource: Arc<ResourceType>,
+        seen: SeenUids,
         stop: CancellationToken,
         done: watch::Sender<bool>,
     ) {
         let api = resource.objects(&self.context.client, "");
         let collector = self.collector.clone();
-        let mut seen = HashSet::new();
         self.context.spawn(reflector::follow(api, WatchParams::default(), stop, move |update| {
-            apply_update(&collector, &resource, &mut seen, update);
+            apply_update(&collector, &resource, &mut seen.lock(), update);
             done.send_replace(true);
         }));
     }

@@ -1,8 +1,10 @@
 //! The garbage collector's API calls, which look up owners and carry out its decisions.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::discovery::{Metadata, ResourceType, discover};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
 use controller_runtime::recorder::Severity;
 use futures::stream::{self, StreamExt as _};
@@ -72,9 +74,7 @@ impl Collector {
         let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
         let seen = self.graph.lock().get(&reference.uid);
         if let Some(owner) = &seen {
-            let group_kind = |r: &controller_runtime::api::discovery::ResourceType| {
-                (r.api.group.clone(), r.api.kind.clone())
-            };
+            let group_kind = |r: &ResourceType| (r.api.group.clone(), r.api.kind.clone());
             let same = owner.namespace == namespace && owner.name == reference.name;
             if same && group_kind(&owner.resource) == group_kind(&resource) {
                 return Ok((owner_state(owner), true));
@@ -83,17 +83,41 @@ impl Collector {
                 self.warn_invalid_namespace(object, reference);
             }
         }
-        if self.graph.lock().is_gone(reference, namespace) {
+        if self.graph.lock().is_gone(reference, namespace, object) {
             return Ok((OwnerState::Gone, true));
         }
-        let found = resource.objects(&self.client, namespace).get_opt(&reference.name).await?;
+        let observations = self.graph.lock().observations();
+        let found = self.get_owner(&resource, namespace, &reference.name).await?;
         let owner = found
             .filter(|meta| meta.metadata.uid.as_ref() == Some(&reference.uid))
             .and_then(|meta| ObservedObject::new(&resource, &meta.metadata));
         if owner.is_none() {
-            self.graph.lock().note_gone(reference, namespace);
+            self.graph.lock().note_gone(reference, namespace, observations);
         }
         Ok((owner.as_ref().map_or(OwnerState::Gone, owner_state), false))
+    }
+
+    /// Gets an owner. A 404 that names no object means that the version is no longer served, so the
+    /// owner may still exist in another one.
+    async fn get_owner(
+        &self,
+        resource: &ResourceType,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Metadata>, Error> {
+        match resource.objects(&self.client, namespace).get(name).await {
+            Err(kube::Error::Api(status))
+                if status.code == 404
+                    && status.details.as_ref().is_none_or(|it| it.name.is_empty()) => {}
+            found => return Ok(ignore_not_found(found)?),
+        }
+        let all = discover(&self.client).await?;
+        let Some(served) = all.iter().find(|it| it.dotted() == resource.dotted()) else {
+            return Ok(None);
+        };
+        let kind = (served.api.group.clone(), served.api.kind.clone());
+        self.resources.write().insert(kind, Arc::clone(served));
+        Ok(served.objects(&self.client, namespace).get_opt(name).await?)
     }
 
     /// Records a warning event for an invalid owner reference that points outside the object's

@@ -15,10 +15,12 @@ use controller_runtime::key::ObjectKey;
 use kube::api::WatchParams;
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use tokio_util::sync::DropGuard;
 
 use super::QuotaWaker;
 
-/// How long to wait before repeating discovery for a resource that the server does not have.
+/// How long to wait before repeating discovery for a resource that is missing, or whose versions
+/// can change.
 const REDISCOVERY: Duration = Duration::from_secs(30);
 /// The timeout after which a quota's status is written without a resource that cannot be listed.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,8 +39,16 @@ pub(super) struct ObjectCounts {
 enum CountedResource {
     /// The server did not have the resource at this time.
     Missing(Instant),
-    /// The resource has been watched since this time.
-    Watched(Instant, Arc<Mutex<ObjectNames>>),
+    Watched(CountingWatch),
+}
+
+struct CountingWatch {
+    version: String,
+    began: Instant,
+    /// When discovery last confirmed the version.
+    confirmed: Instant,
+    names: Arc<Mutex<ObjectNames>>,
+    _stop: DropGuard,
 }
 
 impl ObjectCounts {
@@ -58,13 +68,17 @@ impl ObjectCounts {
         served: &mut Option<ServedResources>,
     ) -> Result<Option<u32>, Error> {
         let dotted = format!("{resource}.{group}");
-        let behind = || Err(Error::Behind(format!("{dotted} is being listed")));
+        let count = |watch: &CountingWatch| match watch.names.lock().count(namespace) {
+            None if watch.began.elapsed() < LIST_TIMEOUT => {
+                Err(Error::Behind(format!("{dotted} is being listed")))
+            }
+            count => Ok(count),
+        };
         match self.resources.lock().get(&dotted) {
-            Some(CountedResource::Watched(since, names)) => {
-                return match names.lock().count(namespace) {
-                    None if since.elapsed() < LIST_TIMEOUT => behind(),
-                    count => Ok(count),
-                };
+            Some(CountedResource::Watched(watch))
+                if !group.contains('.') || watch.confirmed.elapsed() < REDISCOVERY =>
+            {
+                return count(watch);
             }
             Some(CountedResource::Missing(at)) if at.elapsed() < REDISCOVERY => return Ok(None),
             _ => {}
@@ -79,24 +93,32 @@ impl ObjectCounts {
         let found = served.as_ref().and_then(|served| served.get(&dotted));
         let found = found.filter(|it| it.namespaced && it.supports(&["list", "watch"]));
         let (mut resources, now) = (self.resources.lock(), Instant::now());
-        let Some(resource) = found else {
-            resources.insert(dotted, CountedResource::Missing(now));
-            return Ok(None);
-        };
-        // Another worker may have started the watch in the meantime.
-        if !matches!(resources.get(&dotted), Some(CountedResource::Watched(..))) {
-            let watched = CountedResource::Watched(now, self.watch(resource));
-            resources.insert(dotted.clone(), watched);
+        match (resources.get_mut(&dotted), found) {
+            (Some(CountedResource::Watched(watch)), _)
+                if found.is_none_or(|it| it.api.version == watch.version) =>
+            {
+                watch.confirmed = now;
+                count(watch)
+            }
+            (_, Some(resource)) => {
+                let watch = self.watch(resource);
+                let counted = count(&watch);
+                resources.insert(dotted, CountedResource::Watched(watch));
+                counted
+            }
+            (_, None) => {
+                resources.insert(dotted, CountedResource::Missing(now));
+                Ok(None)
+            }
         }
-        behind()
     }
 
-    fn watch(&self, resource: &ResourceType) -> Arc<Mutex<ObjectNames>> {
+    fn watch(&self, resource: &ResourceType) -> CountingWatch {
         let names = Arc::<Mutex<ObjectNames>>::default();
         let (to, wake) = (names.clone(), self.wake.clone());
         let api = resource.objects(&self.context.client, "");
-        let shutdown = self.context.shutdown.clone();
-        let follow = reflector::follow(api, WatchParams::default(), shutdown, move |update| {
+        let stop = self.context.shutdown.child_token();
+        let follow = reflector::follow(api, WatchParams::default(), stop.clone(), move |update| {
             let to_wake = to.lock().apply(update);
             match to_wake {
                 QuotasToWake::None => {}
@@ -105,7 +127,8 @@ impl ObjectCounts {
             }
         });
         self.context.spawn(follow);
-        names
+        let (version, began) = (resource.api.version.clone(), Instant::now());
+        CountingWatch { version, began, confirmed: began, names, _stop: stop.drop_guard() }
     }
 }
 
