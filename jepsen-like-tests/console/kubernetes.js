@@ -75,11 +75,17 @@ export const KUBERNETES_TESTS = {
     await tab.looksRight("history");
     await tab.click("History");
     await tab.sees("label", "Prefix");
+    await tab.submit({ Prefix: "/registry/pods/" });
+    await tab.sees("tr", /webcreated.*scheduler.*admin/);
     await tab.submit({ Prefix: "/registry/secrets/" });
     await tab.sees("tr", "vaultcreated");
     await tab.click("/registry/secrets/default/vault");
     await tab.sees("tr", "(hidden)");
     await tab.lacks(password);
+    await member.put("/going", '{"metadata":{}}');
+    await member.put("/going", '{"metadata":{"deletionTimestamp":"2026-01-31T14:05:00Z"}}');
+    await tab.open(member, `history?of=${base64("/going")}`);
+    await tab.sees("tr", "deletion requested");
   },
 
   async "protobuf, encrypted, custom and malformed objects are listed"(tab, cluster) {

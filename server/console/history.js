@@ -3,7 +3,7 @@
 import { decode, request } from "./api.js";
 import { fromText, parseJson, preview, toText } from "./bytes.js";
 import { badge, box, element, muted, searchForm, table } from "./dom.js";
-import { isSecret } from "./kubernetes.js";
+import { isSecret, readObject } from "./kubernetes.js";
 import { address } from "./route.js";
 
 /**
@@ -30,7 +30,7 @@ export function showHistory({ root, params, signal, repeat }) {
     const rows = listChanges(versions.map(decode), Boolean(of));
     result.append(
       ...notes.map((/** @type {string} */ note) => element("p", {}, muted(note))),
-      table(["Time", "Key", "Change", of ? "Author" : "Last author", "Difference"], rows, "No changes found"),
+      table(["Time", "Key", "Change", of ? "Author" : "Authors", "Difference"], rows, "No changes found"),
     );
   });
 }
@@ -58,8 +58,12 @@ function listChanges(versions, hasInitial) {
 function nameChange(version, before) {
   if (version.is_initial) return badge("existed", "muted");
   if (version.is_deleted) return badge("deleted", "bad");
+  if (before && isTerminating(version) && !isTerminating(before)) return badge("deletion requested", "bad");
   return before ? badge("updated", "warn") : badge("created", "good");
 }
+
+/** @param {Version} version */
+const isTerminating = (version) => readObject(version, (it) => Boolean(it.metadata.deletionTimestamp), () => false);
 
 /** @type {(version: Version, before?: Version) => HTMLElement} */
 function showDifference(version, before) {

@@ -76,6 +76,8 @@ pub struct Journal {
     pub keys: BTreeMap<Vec<u8>, Vec<KeyVersion>>,
     /// The position at the end of the period.
     pub end: Position,
+    /// The time at which the archive begins, if that is within the period.
+    pub late_start_ms: Option<i64>,
     /// The parts of the period that the archive lacks.
     pub notes: Vec<String>,
     values: File,
@@ -109,7 +111,10 @@ impl Archive {
         let all = self.wait_for_latest(query)?;
         let last = Timeline::choose(&all, query.timeline, query.until)?;
         let (mut notes, mut end) = (Vec::new(), Position::default());
-        for timeline in list_ancestry(&all, last, query.since_ms) {
+        let ancestry = list_ancestry(&all, last, query.since_ms);
+        let first_ms = ancestry[0].start().map(|start| start.time_ms);
+        let late_start_ms = first_ms.filter(|it| query.since_ms.is_some_and(|since| since < *it));
+        for timeline in ancestry {
             let start_ms = timeline.start().unwrap_or_default().time_ms;
             let base =
                 query.since_ms.map_or(query.until, |since| Target::Time(since.max(start_ms)));
@@ -117,7 +122,8 @@ impl Archive {
             if !builder.is_initial {
                 let (from, to) = (format_time(end.time_ms), format_time(start_ms));
                 notes.push(format!(
-                    "the archive has only the sum of the changes from {from} to {to}"
+                    "the store was restored or not archived between {from} and {to}, so that \
+                     period shows as one change without an author"
                 ));
             }
             builder.add_snapshot(snapshot, start)?;
@@ -135,7 +141,7 @@ impl Archive {
         };
         let is_current = (1..=end.revision).contains(&query.live_revision);
         notes.extend(check_reached(last, until, end)?.filter(|_| !is_current));
-        builder.finish(end, notes)
+        Ok(Journal { late_start_ms, ..builder.finish(end, notes)? })
     }
 
     fn wait_for_latest(&self, query: &JournalQuery<'_>) -> Result<Vec<Timeline>> {
@@ -289,7 +295,13 @@ impl<'a> JournalBuilder<'a> {
     }
 
     fn finish(self, end: Position, notes: Vec<String>) -> Result<Journal> {
-        Ok(Journal { keys: self.keys, end, notes, values: self.values.finish()? })
+        Ok(Journal {
+            keys: self.keys,
+            end,
+            late_start_ms: None,
+            notes,
+            values: self.values.finish()?,
+        })
     }
 }
 

@@ -78,5 +78,5 @@ fn an_overflow_begins_a_new_timeline_and_a_journal_reports_the_gap() {
         Vec::from_iter(journal.keys[&b"k"[..]].iter().map(|it| journal.value(it).unwrap())),
         ["first", "a", "b"]
     );
-    assert!(journal.notes[0].contains("only the sum of the changes"));
+    assert!(journal.notes[0].contains("one change without an author"));
 }

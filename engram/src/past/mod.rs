@@ -88,9 +88,10 @@ struct UndeleteFlags {
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let command = PastCommand::parse_from(["engram past".into()].into_iter().chain(args));
     help::finish(component::block_on("past", async {
-        let config = UserConfig::read(command.kubeconfig.as_deref(), command.context)
+        let mut config = UserConfig::read(command.kubeconfig.as_deref(), command.context)
             .await
             .map_err(|it| anyhow!("{it}"))?;
+        config.change_server(|server| strip_time(server, "/past/").to_owned())?;
         let namespace =
             command.namespace.filter(|it| !it.is_empty()).unwrap_or(config.namespace().to_owned());
         let client = PastClient { config, namespace };
@@ -98,15 +99,23 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
             PastAction::History(flags) => client.show_history(flags, false).await,
             PastAction::Diff(flags) => client.show_history(flags, true).await,
             PastAction::Undelete(flags) => client.undelete(flags).await,
-            PastAction::Kubeconfig { at } => {
-                ensure!(at <= archive::now_ms(), "{} is in the future", format_time(at));
-                help::print_stdout(
-                    &client.config.with_server_path(&format!("/past/{}", format_time(at))),
-                );
-                Ok(())
-            }
+            PastAction::Kubeconfig { at } => print_kubeconfig(client.config, at),
         }
     }))
+}
+
+fn print_kubeconfig(mut config: UserConfig, at_ms: i64) -> Result<()> {
+    let time = format_time(at_ms);
+    ensure!(at_ms <= archive::now_ms(), "{time} is in the future");
+    config.change_server(|server| format!("{server}/past/{time}"))?;
+    help::print_stdout(&config.into_text(|name| format!("{}@{time}", strip_time(name, "@"))));
+    Ok(())
+}
+
+/// Removes the suffix that [`print_kubeconfig`] adds to an address or a name.
+fn strip_time<'a>(text: &'a str, separator: &str) -> &'a str {
+    let parts = text.rsplit_once(separator);
+    parts.filter(|it| it.1.parse::<jiff::Timestamp>().is_ok()).map_or(text, |it| it.0)
 }
 
 struct PastClient {

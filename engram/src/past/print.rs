@@ -11,11 +11,12 @@ const VALUE_CHARS_MAX: usize = 200;
 
 /// A history or an undeletion. Each lacks some of the fields.
 #[derive(Default, Deserialize)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub(super) struct PastResponse {
     items: Vec<PastItem>,
     time: String,
     author: String,
+    archive_start: Option<String>,
     pub(super) revision: String,
 }
 
@@ -56,8 +57,11 @@ impl PastItem {
 }
 
 pub(super) fn history(history: PastResponse, with_namespaces: bool, since_ms: i64) -> String {
+    let start = history.archive_start.as_deref().map(escape_controls);
     if history.items.is_empty() {
-        return format!("No changes found since {}.\n", archive::format_time(since_ms));
+        let since = start
+            .map_or(archive::format_time(since_ms), |it| format!("{it}, when the archive begins"));
+        return format!("No changes found since {since}.\n");
     }
     let rows = history.items.iter().map(|it| {
         [it.time.clone(), it.object(with_namespaces), it.action.clone(), it.authors.join(", ")]
@@ -67,6 +71,7 @@ pub(super) fn history(history: PastResponse, with_namespaces: bool, since_ms: i6
         let details = item.fields.iter().flat_map(describe_field).chain(item.note.clone());
         line.extend(details.map(|text| format!("    {}\n", escape_controls(&text))));
     }
+    lines.extend(start.map(|it| format!("The archive has no changes before {it}.\n")));
     lines.concat()
 }
 
@@ -115,7 +120,9 @@ pub(super) fn outcome(plan: &PastResponse, done: &PastResponse) -> String {
     } else {
         format!("Unlike in the preview:\n{}", list_actions(&others))
     };
-    format!("{table}Restored {} of {} objects.\n", done.count("restored"), done.items.len())
+    let [restored, kept, skipped, failed] =
+        ["restored", "exists", "skip", "failed"].map(|it| done.count(it));
+    format!("{table}Restored {restored}, kept {kept} live, skipped {skipped}, failed {failed}.\n")
 }
 
 fn list_actions(items: &[&PastItem]) -> String {

@@ -86,6 +86,20 @@ impl ServedResource {
         found.ok().flatten().unwrap_or(Err(ConversionError::Pending))
     }
 
+    /// Converts a stored custom object to this version. Returns `None` if the definition no longer
+    /// has the object's version.
+    pub async fn convert_stored_custom(&self, object: Value) -> Result<Option<Value>, Status> {
+        let version = object["apiVersion"].as_str().unwrap_or_default();
+        let Some(rules) =
+            self.custom.as_ref().filter(|it| it.versions.schemas.contains_key(version))
+        else {
+            return Ok(None);
+        };
+        let mut object = [object];
+        rules.versions.decode(&mut object, &rules.api_version).await.map_err(Status::unknown)?;
+        Ok(Some(object[0].take()))
+    }
+
     /// Returns the object as a reader would see it after the write. Converting a custom object to
     /// its stored version may drop fields and add defaults.
     pub(crate) async fn read_back(&self, object: Value) -> Result<Value, Status> {

@@ -2,6 +2,7 @@
 //!
 //! Must not know: how requests are parsed or how responses are written.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use api_base::access::authz::Authorizers;
@@ -46,6 +47,8 @@ pub struct RequestContext {
     /// The deleted object that the request creates again. The new object gets its UID, its creation
     /// time, its generation, its field owners and, if it has one, its status.
     pub undeleted: Option<Arc<Value>>,
+    /// The objects that admission takes to exist in a dry run, by their storage keys.
+    pub assumed: Option<Arc<HashMap<String, Value>>>,
 }
 
 /// The messages for `Warning` headers that were collected while handling a request. Clones share

@@ -30,6 +30,10 @@ async fn kubectl_reads_a_past_time_but_cannot_change_it() {
     std::fs::write(shell.path("then"), shell.ok(&format!("past kubeconfig --at={then}")).await)
         .unwrap();
     let past = Kubectl::find(&shell.path("then"));
+    assert_lines(&past.ok("config current-context").await, &[&format!("@{then}")]);
+    assert_lines(&shell.ok("past --kubeconfig=then history cm/c").await, &history);
+    assert_lines(&shell.ok("past history cm/none").await, &["when the archive begins"]);
+    shell.fails("past undelete cm/none", "the archive begins then").await;
     assert_eq!(past.ok("get widget w -o jsonpath={.size}").await, "7");
     assert_lines(&past.ok("get configmaps --chunk-size=1 -o yaml").await, &["sky: blue"]);
     assert_lines(&past.run("get widgets --watch --request-timeout=3s").await.1, &["NAME", "w "]);

@@ -2,6 +2,29 @@
 
 use super::*;
 
+const WIDGETS: &str = "--raw /apis/example.com/v2/namespaces/default/widgets";
+
+async fn serve_only_v2(kubectl: &Kubectl) {
+    let patch = r#"[{"op": "copy", "from": "/spec/versions/0", "path": "/spec/versions/1"},
+        {"op": "add", "path": "/spec/versions/0/served", "value": false},
+        {"op": "add", "path": "/spec/versions/0/storage", "value": false},
+        {"op": "add", "path": "/spec/versions/1/name", "value": "v2"}]"#;
+    let patch = String::from_iter(patch.split_whitespace());
+    kubectl.ok(&format!("patch crd widgets.example.com --type=json -p {patch}")).await;
+    kubectl.until("api-versions", "example.com/v2").await;
+}
+
+/// Creates a Secret that a Widget owns, and returns the Widget's UID.
+async fn create_dependent(kubectl: &Kubectl, version: &str, widget: &str, name: &str) -> String {
+    let uid = kubectl.ok(&format!("get widget {widget} -o jsonpath={{.metadata.uid}}")).await;
+    let secret = format!(
+        "{{apiVersion: v1, kind: Secret, metadata: {{name: {name}, ownerReferences:
+        [{{apiVersion: example.com/{version}, kind: Widget, name: {widget}, uid: {uid}}}]}}}}"
+    );
+    apply(kubectl, &secret).await;
+    uid
+}
+
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn dependents_come_back_after_their_owners_and_no_live_object_is_overwritten() {
@@ -55,6 +78,12 @@ async fn dependents_come_back_after_their_owners_and_no_live_object_is_overwritt
     assert!(!kubectl.ok("-n shop get pods").await.contains("once"), "a finished Job runs again");
     assert_lines(&kubectl.ok("-n shop get replicasets -o wide").await, &["web:1"]);
     assert_lines(&shell.ok("past undelete ns shop --yes").await, &["Nothing is left"]);
+    kubectl.ok("-n shop delete service/web configmap/settings").await;
+    assert_lines(
+        &shell.ok("past undelete ns shop --yes").await,
+        &["restore*configmaps/settings", "skip*services/web*deleted again", "Restored 1,"],
+    );
+    assert_lines(&shell.ok("past -n shop undelete service/web --yes").await, &["Restored 1,"]);
 }
 
 #[tokio::test]
@@ -114,4 +143,77 @@ async fn no_controller_replaces_an_owned_claim_or_the_settings_of_the_default_ac
         &["role: reader"],
     );
     assert_lines(&shell.ok("past -n shop history statefulsets.v1.apps").await, &["db*deleted"]);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn the_preview_runs_admission_and_a_quota_limits_the_new_pods() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    for line in [
+        "create namespace shop",
+        "create serviceaccount own",
+        r#"run host --image=a --privileged --overrides={"spec":{"serviceAccountName":"own"}}"#,
+        "label namespace shop pod-security.kubernetes.io/enforce=baseline",
+        "create deployment web --image=web --replicas=5",
+        "create quota limit --hard=pods=1",
+        "delete namespace shop",
+    ] {
+        kubectl.ok(&format!("-n shop {line}")).await;
+    }
+    let preview = shell.ok("past undelete ns shop --dry-run").await;
+    assert_lines(
+        &preview,
+        &["resourcequotas/limit", "deployments", "pods/host*MAY FAIL*violates PodSecurity"],
+    );
+    assert_eq!(preview.matches("MAY FAIL").count(), 1, "{preview}");
+    assert!(!kubectl.ok("get namespaces").await.contains("shop"));
+    shell.fails("past undelete ns shop --yes", "failed 1.").await;
+    kubectl.until("-n shop get replicasets -o yaml", "exceeded quota").await;
+    assert_eq!(kubectl.ok("-n shop get pods -o name").await.lines().count(), 1);
+    shell.fails("past -n shop undelete pod/host --dry-run", "violates PodSecurity").await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn an_object_of_an_unserved_version_comes_back_and_a_repetition_attaches_its_dependent() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    create_widget(&kubectl).await;
+    serve_only_v2(&kubectl).await;
+    let uid = create_dependent(&kubectl, "v2", "w", "s").await;
+    kubectl.ok(&format!("delete {WIDGETS}/w")).await;
+    kubectl.ok("delete secret s --ignore-not-found").await;
+    assert_lines(&shell.ok("past undelete secret/s --yes").await, &["without an owner"]);
+    assert_lines(&shell.ok("past undelete widget/w --yes").await, &["secrets/s*only lacks"]);
+    assert_lines(&kubectl.ok(&format!("get {WIDGETS}/w")).await, &[r#""size":7"#]);
+    assert_lines(&kubectl.ok("get secret s -o yaml").await, &[&uid]);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn the_garbage_collector_and_quotas_follow_a_definition_to_its_next_version() {
+    let shell = Shell::new();
+    let (mut dev, kubectl) = shell.dev().await;
+    create_widget(&kubectl).await;
+    create_dependent(&kubectl, "v1", "w", "old").await;
+    // The controllers discover the first version at their start.
+    dev.stop(rustix::process::Signal::TERM).await;
+    let (_dev, _) = Process::dev(&shell.path("dev"), dev.port, &[]).await;
+    kubectl.ok("create quota limit --hard=count/widgets.example.com=5").await;
+    kubectl.until("get quota", "1/5").await;
+    serve_only_v2(&kubectl).await;
+    apply(&kubectl, "{apiVersion: example.com/v2, kind: Widget, metadata: {name: x}}").await;
+    create_dependent(&kubectl, "v2", "x", "new").await;
+    kubectl.ok(&format!("delete {WIDGETS}/w")).await;
+    wait_until("the collection", async || !kubectl.ok("get secrets").await.contains("old")).await;
+    kubectl.ok("get secret new").await;
+    kubectl.ok(&format!("delete {WIDGETS}/x")).await;
+    let mut limits = 6..;
+    wait_until("a recount", async || {
+        let hard = serde_json::json!({"spec": {"hard": {"pods": limits.next()}}});
+        kubectl.ok(&format!("patch quota limit -p {hard}")).await;
+        kubectl.ok("get quota").await.contains("com: 0/5")
+    })
+    .await;
 }

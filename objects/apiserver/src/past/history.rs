@@ -73,7 +73,8 @@ impl PastReader<'_> {
             items.extend(item.inspect(|item| bytes += item.to_string().len()));
         }
         items.reverse();
-        Ok(json!({"items": items, "notes": notes}))
+        let archive_start = journal.late_start_ms.map(format_time);
+        Ok(json!({"items": items, "notes": notes, "archiveStart": archive_start}))
     }
 
     /// Returns the key of the one object that a request names, if the user may read it. The check

@@ -62,11 +62,26 @@ impl UserConfig {
         })
     }
 
-    /// Returns the text of a kubeconfig whose server address ends with `path`.
-    pub fn with_server_path(mut self, path: &str) -> String {
+    /// Changes the address of the server.
+    pub fn change_server(&mut self, change: impl Fn(&str) -> String) -> Result<(), http::Error> {
         let clusters = self.kubeconfig.clusters.iter_mut();
         for server in clusters.filter_map(|it| it.cluster.as_mut()?.server.as_mut()) {
-            *server = format!("{}{path}", server.trim_end_matches('/'));
+            *server = change(server.trim_end_matches('/'));
+            self.config.cluster_url = server.parse()?;
+        }
+        Ok(())
+    }
+
+    /// Returns the text of the kubeconfig, with new names for its context and its cluster.
+    pub fn into_text(mut self, rename: impl Fn(&str) -> String) -> String {
+        let Kubeconfig { current_context, contexts, clusters, .. } = &mut self.kubeconfig;
+        let in_contexts = contexts.iter_mut().flat_map(|it| {
+            it.context.iter_mut().map(|context| &mut context.cluster).chain([&mut it.name])
+        });
+        for name in
+            in_contexts.chain(current_context).chain(clusters.iter_mut().map(|it| &mut it.name))
+        {
+            *name = rename(name);
         }
         format!("{:#}\n", serde_json::json!(self.kubeconfig))
     }

@@ -23,7 +23,8 @@ impl<'a> AdmissionChain<'a> {
         plugins: &'a [Box<dyn Plugin>],
         request: AdmissionAttributes<'a>,
     ) -> Self {
-        Self { cluster: ClusterView::new(registry), plugins, request }
+        let assumed = request.context.assumed.as_deref().filter(|_| request.dry_run);
+        Self { cluster: ClusterView { registry, assumed }, plugins, request }
     }
 
     /// Returns whether no plugin takes part in the request.

@@ -2,6 +2,7 @@
 //!
 //! Invariant: nothing that this module exposes can write to the store.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use api_base::status::Status;
@@ -21,13 +22,10 @@ pub type ResourceId<'a> = (&'a str, &'a str, &'a str);
 #[derive(Debug, Clone, Copy)]
 pub struct ClusterView<'a> {
     pub(super) registry: &'a Registry,
+    pub(super) assumed: Option<&'a HashMap<String, Value>>,
 }
 
 impl<'a> ClusterView<'a> {
-    pub(super) fn new(registry: &'a Registry) -> Self {
-        Self { registry }
-    }
-
     /// Returns the resources that are currently served.
     pub fn catalogue(self) -> Arc<Catalogue> {
         self.registry.catalogue()
@@ -61,6 +59,10 @@ impl<'a> ClusterView<'a> {
         namespace: &str,
         name: &str,
     ) -> Result<Option<Value>, Status> {
+        let find_assumed = || self.assumed?.get(&self.resource(id)?.key(namespace, name));
+        if let Some(assumed) = find_assumed() {
+            return Ok(Some(assumed.clone()));
+        }
         self.registry.get_referenced(id, namespace, name).await
     }
 

@@ -1,5 +1,6 @@
 //! Reads the past versions of keys from the member's archive, for the console.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use archive::{Archive, ArchiveError, JournalQuery, PrivateKeys, Result, Target, parse_time};
@@ -10,6 +11,7 @@ use crate::member::Member;
 
 const RESPONSE_BYTES_MAX: usize = 3 << 20;
 const VERSIONS_MAX: usize = 1000;
+const AUTHORS_MAX: usize = 10;
 const TIMEOUT: Duration = Duration::from_secs(50);
 const NO_ARCHIVE: &str = "this member has no archive that it can read: start it with \
     --local-backup-dir, or `engram dev` with --history";
@@ -33,6 +35,8 @@ impl Member {
         })?;
         let (mut response, mut bytes) =
             (VersionsResponse { notes: journal.notes.clone(), ..Default::default() }, 0);
+        let start = journal.late_start_ms.map(archive::format_time);
+        response.notes.extend(start.map(|it| format!("The archive has no changes before {it}.")));
         for (key, versions) in &journal.keys {
             let selected = match &versions[..] {
                 all if !is_prefix => Vec::from_iter(all),
@@ -48,8 +52,12 @@ impl Member {
                     return Ok(VersionsResponse { more: true, ..response });
                 }
                 let archive::KeyVersion { revision, time_ms, is_initial, .. } = *version;
-                let (key, value, author) =
-                    (key.clone().into(), journal.value(version)?, version.author.to_string());
+                let (key, value) = (key.clone().into(), journal.value(version)?);
+                let author = if *is_prefix && !is_initial {
+                    join_authors(versions)
+                } else {
+                    version.author.to_string()
+                };
                 let version = KeyVersion {
                     key,
                     value,
@@ -65,4 +73,13 @@ impl Member {
         }
         Ok(response)
     }
+}
+
+/// Names the authors within the period, beginning with the latest.
+fn join_authors(versions: &[archive::KeyVersion]) -> String {
+    let mut seen = BTreeSet::from([""]);
+    let all = versions.iter().rev().filter(|it| !it.is_initial).map(|it| &*it.author);
+    let mut authors = Vec::from_iter(all.filter(|it| seen.insert(it)).take(AUTHORS_MAX + 1));
+    authors.iter_mut().skip(AUTHORS_MAX).for_each(|it| *it = "and others");
+    authors.join(", ")
 }

@@ -7,8 +7,9 @@ use schema::Value;
 
 use super::super::keys::ObjectKey;
 
-/// The resources that others need, in the order of their creation.
-const FIRST: [&str; 12] = [
+/// The resources that others need, in the order of their creation. A quota follows the objects
+/// with data, which it must not reject, and precedes all objects that create pods.
+const FIRST: [&str; 13] = [
     "namespaces",
     "customresourcedefinitions",
     "serviceaccounts",
@@ -20,6 +21,7 @@ const FIRST: [&str; 12] = [
     "roles",
     "rolebindings",
     "services",
+    "resourcequotas",
     "jobs",
 ];
 /// A claim with these annotations counts as bound.
@@ -28,9 +30,7 @@ const BINDING_ANNOTATIONS: [&str; 3] =
 
 /// Returns the place of an object among those whose owners exist.
 pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
-    // A new quota rejects other objects until its controller has counted them.
-    let otherwise = FIRST.len() + usize::from(key.is("resourcequotas"));
-    FIRST.iter().position(|plural| key.is(plural)).unwrap_or(otherwise)
+    FIRST.iter().position(|plural| key.is(plural)).unwrap_or(FIRST.len())
 }
 
 /// Returns whether an object is created before its owners, and gets its references to them
@@ -46,11 +46,12 @@ pub(super) fn precedes_owners(key: &ObjectKey<'_>, value: &Value) -> bool {
 /// Returns a patch with the settings of an object that a controller creates in every new namespace.
 pub(super) fn settings_of_default(key: &ObjectKey<'_>, value: &Value) -> Option<Value> {
     let metadata = &value["metadata"];
-    (key.is("serviceaccounts") && key.name == "default").then(|| serde_json::json!({
-            "metadata": {"labels": metadata["labels"], "annotations": metadata["annotations"]},
-            "automountServiceAccountToken": value["automountServiceAccountToken"],
-            "imagePullSecrets": value["imagePullSecrets"], "secrets": value["secrets"],
-}))
+    let patch = serde_json::json!({
+        "metadata": {"labels": metadata["labels"], "annotations": metadata["annotations"]},
+        "automountServiceAccountToken": value["automountServiceAccountToken"],
+        "imagePullSecrets": value["imagePullSecrets"], "secrets": value["secrets"],
+    });
+    (key.is("serviceaccounts") && key.name == "default").then_some(patch)
 }
 
 /// Returns the note for an object whose name is taken, possibly by a controller's new object.

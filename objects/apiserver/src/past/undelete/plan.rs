@@ -18,12 +18,26 @@ pub(super) struct Deletion {
     /// The change that deleted the object, or marked it for deletion.
     pub(super) start: KeyVersion,
     at_ms: Option<i64>,
+    /// The time and the revision at which the object's key was last deleted.
+    last_end: (i64, i64),
+}
+
+/// The result of an earlier undeletion for one object.
+pub(super) enum EarlierAttempt<'a> {
+    /// The object came back, and this change deleted it again.
+    DeletedAgain(&'a KeyVersion),
+    /// The object came back, but has not got its owner references.
+    Unowned,
 }
 
 /// An object that existed before the deletion, and was deleted since.
-struct Candidate<'a> {
-    key: ObjectKey<'a>,
-    version: &'a KeyVersion,
+#[derive(Clone)]
+pub(super) struct Candidate<'a> {
+    pub(super) key: ObjectKey<'a>,
+    /// The version to restore.
+    pub(super) version: &'a KeyVersion,
+    /// The versions of the key after the deletion.
+    later: &'a [KeyVersion],
     uid: String,
     owners: Vec<String>,
     precedes_owners: bool,
@@ -41,10 +55,13 @@ impl PastReader<'_> {
             (request.object.clone(), request.at_ms.unwrap_or(request.since_ms));
         let journal = self.scan(since_ms, Target::Latest, move |key| object.matches(key)).await?;
         let not_found = || {
+            let (since, advice) = match journal.late_start_ms {
+                Some(start_ms) => (format_time(start_ms), "the archive begins then"),
+                None => (format_time(since_ms), "--since searches further back"),
+            };
             let text = format!(
-                "the archive has no deletion of this object that began after {}; check the \
-                 namespace, or search further back with --since",
-                format_time(since_ms)
+                "no deletion of this object began after {since} ({advice}): check its name and its \
+                 namespace"
             );
             Status::plain(404, Reason::NotFound, text)
         };
@@ -57,6 +74,7 @@ impl PastReader<'_> {
                 "the object is still being deleted: wait until it is gone",
             ));
         }
+        let last = versions.iter().rfind(|it| it.is_deletion()).ok_or_else(not_found)?;
         let mut ends = (0..versions.len()).filter(|at| versions[*at].is_deletion());
         let end = if request.at_ms.is_some() { ends.next() } else { ends.next_back() };
         for start in (1..=end.ok_or_else(not_found)?).rev() {
@@ -65,6 +83,7 @@ impl PastReader<'_> {
                     key: key.key.to_owned(),
                     start: versions[start].clone(),
                     at_ms: request.at_ms,
+                    last_end: (last.time_ms, last.revision),
                 });
             }
         }
@@ -83,12 +102,12 @@ impl PastReader<'_> {
         self.scan(deletion.at_ms.unwrap_or(deletion.start.time_ms - 1), Target::Latest, wants).await
     }
 
-    /// Returns the version to restore of each object, in the order of their creation.
+    /// Returns the objects to restore, in the order of their creation.
     pub(super) async fn list_deleted<'a>(
         &'a self,
         journal: &'a Journal,
         deletion: &Deletion,
-    ) -> Result<Vec<(ObjectKey<'a>, &'a KeyVersion)>, Status> {
+    ) -> Result<Vec<Candidate<'a>>, Status> {
         let target = self.layout.parse(&deletion.key).expect("the key was parsed before");
         let mut candidates = Vec::new();
         for (key, versions) in self.list(journal) {
@@ -101,11 +120,40 @@ impl PastReader<'_> {
         });
         match chosen.len() {
             0 => Err(Status::plain(404, Reason::NotFound, "the object did not exist at that time")),
-            1..=OBJECTS_MAX => Ok(chosen.into_iter().map(|it| (it.key, it.version)).collect()),
+            1..=OBJECTS_MAX => Ok(chosen.into_iter().cloned().collect()),
             _ => Err(Status::bad_request(format!(
                 "the deletion took more than {OBJECTS_MAX} objects along"
             ))),
         }
+    }
+
+    /// Finds out whether the object has come back since the last deletion of the named object. A
+    /// new object with its name does not count, because a user deletes that to make way.
+    pub(super) async fn find_earlier_attempt<'a>(
+        &self,
+        journal: &Journal,
+        candidate: &Candidate<'a>,
+        deletion: &Deletion,
+    ) -> Option<EarlierAttempt<'a>> {
+        let Candidate { key, later, uid, precedes_owners, .. } = candidate;
+        let life = later.split_inclusive(KeyVersion::is_deletion).next_back()?;
+        let (first, last) = (life.first()?, life.last()?);
+        // A restored pod has a new UID.
+        let is_same = key.is("pods")
+            || object::text(&self.decode(journal, key, first).await.ok()?, "uid") == uid;
+        if !is_same || (first.time_ms, first.revision) < deletion.last_end {
+            return None;
+        }
+        if last.is_deletion() {
+            return Some(EarlierAttempt::DeletedAgain(last));
+        }
+        for version in precedes_owners.then_some(life)? {
+            let value = self.decode(journal, key, version).await.ok()?;
+            if !items(&value, "metadata.ownerReferences").is_empty() {
+                return None;
+            }
+        }
+        Some(EarlierAttempt::Unowned)
     }
 
     async fn find_candidate<'a>(
@@ -120,8 +168,8 @@ impl PastReader<'_> {
             it.is_initial || (deletion.at_ms.is_none() && (it.time_ms, it.revision) < start)
         };
         let life = &versions[versions.iter().take_while(is_earlier).count().checked_sub(1)?..];
-        let (version, last) =
-            (&life[0], life[..life.iter().position(KeyVersion::is_deletion)?].last()?);
+        let end = life.iter().position(KeyVersion::is_deletion)?;
+        let (version, last) = (&life[0], life[..end].last()?);
         // An unreadable object stays a candidate, so that its failure is reported.
         if object::is_deleting(&self.decode(journal, &key, version).await.unwrap_or_default()) {
             return None;
@@ -133,6 +181,7 @@ impl PastReader<'_> {
         Some(Candidate {
             key,
             version,
+            later: &life[end + 1..],
             uid: object::text(&last, "uid").to_owned(),
             owners: owners.collect(),
             precedes_owners: kinds::precedes_owners(&key, &last),

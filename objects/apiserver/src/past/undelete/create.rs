@@ -1,0 +1,325 @@
+//! Creates the objects of one undeletion, or tries them in a dry run.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api_base::access::action::ActedOn;
+use api_base::status::{Reason, Status};
+use api_base::tables::read::{items, text};
+use archive::format_time;
+use registry::{
+    CreateOptions, Input, PatchKind, PatchOptions, RequestContext, ServedResource, Target, object,
+};
+use schema::Value;
+use serde_json::json;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::super::keys::ObjectKey;
+use super::super::{PastReader, require};
+use super::kinds;
+use super::plan::EarlierAttempt;
+
+/// How long a restored definition may take to be served, and a quota to be counted.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time for all dry runs of a preview, so that slow webhooks cannot keep it from finishing.
+const DRY_RUNS_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The reason why an object is not restored.
+pub(super) enum Obstacle {
+    Exists,
+    Skipped(String),
+    Failed(Status),
+}
+
+impl From<Status> for Obstacle {
+    fn from(status: Status) -> Self {
+        if status.reason == Reason::AlreadyExists { Self::Exists } else { Self::Failed(status) }
+    }
+}
+
+pub(super) struct Undeletion<'a> {
+    reader: &'a PastReader<'a>,
+    dry_run: bool,
+    began: Instant,
+    /// The namespace and the accounts that a preview would restore, which admission looks up.
+    assumed: Arc<HashMap<String, Value>>,
+    /// The UIDs of the objects that were restored, or would be.
+    restored: HashSet<String>,
+    /// The names of the namespace and the definitions among them.
+    containers: HashSet<String>,
+    /// The objects that were created without their owner references.
+    unowned: Vec<(ObjectKey<'a>, Value)>,
+}
+
+impl<'a> Undeletion<'a> {
+    pub(super) fn new(reader: &'a PastReader<'a>, dry_run: bool) -> Self {
+        let (assumed, restored, containers, unowned) = Default::default();
+        Self { reader, dry_run, began: Instant::now(), assumed, restored, containers, unowned }
+    }
+
+    /// Restores one object, and returns a note on the parts of it that do not come back.
+    pub(super) async fn restore(
+        &mut self,
+        key: &ObjectKey<'a>,
+        mut value: Value,
+        earlier: Option<EarlierAttempt<'_>>,
+    ) -> Result<String, Obstacle> {
+        let owned = kinds::precedes_owners(key, &value).then(|| {
+            let owners = object::metadata_mut(&mut value).remove("ownerReferences");
+            json!({"metadata": {"uid": value["metadata"]["uid"], "ownerReferences": owners}})
+        });
+        match earlier {
+            Some(EarlierAttempt::DeletedAgain(deletion)) => {
+                let time = format_time(deletion.time_ms);
+                let reason = format!("it was deleted again at {time}: undelete it by its name");
+                return Err(Obstacle::Skipped(reason));
+            }
+            Some(EarlierAttempt::Unowned) if owned.is_some() => {
+                require(&self.reader.context, "patch", key.acted_on()).await?;
+                self.unowned.extend(owned.map(|patch| (*key, patch)));
+                return Ok("it is back already, and only lacks its owner references".to_owned());
+            }
+            _ => {}
+        }
+        let settings = kinds::settings_of_default(key, &value)
+            .filter(|_| self.containers.contains(key.namespace) && !self.dry_run);
+        match (self.create_again(key, value).await, settings) {
+            (Err(Obstacle::Exists), Some(settings)) => {
+                require(&self.reader.context, "patch", key.acted_on()).await?;
+                self.patch(key, &settings).await?;
+                Ok("a controller has created it first, so its former tokens do not work".to_owned())
+            }
+            (result, _) => {
+                result.inspect(|_| self.unowned.extend(owned.map(|patch| (*key, patch))))
+            }
+        }
+    }
+
+    /// Completes the objects that precede their owners, and returns a note for each that stays
+    /// without them.
+    pub(super) async fn attach_to_owners(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        for (key, patch) in &self.unowned {
+            let attached = match self.check_namespace_and_owners(key, patch).await {
+                Ok(()) if !self.dry_run => self.patch(key, patch).await.map_err(Obstacle::Failed),
+                checked => checked,
+            };
+            let reason = match attached {
+                Err(Obstacle::Skipped(reason)) => reason,
+                Err(Obstacle::Failed(status)) => status.message,
+                _ => continue,
+            };
+            notes.push(format!(
+                "{}/{} comes back without an owner: {reason}",
+                key.resource(),
+                key.name
+            ));
+        }
+        notes
+    }
+
+    async fn patch(&self, key: &ObjectKey<'_>, patch: &Value) -> Result<(), Status> {
+        let PastReader { registry, context, .. } = self.reader;
+        let resource =
+            registry.resource(key.group, "v1", key.plural).ok_or_else(Status::no_such_path)?;
+        let target = Target {
+            resource,
+            namespace: key.namespace.to_owned(),
+            name: key.name.to_owned(),
+            subresource: None,
+        };
+        let context = RequestContext { options: Arc::new(json!({})), ..context.clone() };
+        let (patch, options) = (patch.to_string(), PatchOptions::default());
+        registry
+            .patch(&context, &target, PatchKind::Merge, patch.as_bytes(), &options)
+            .await
+            .map(drop)
+    }
+
+    async fn create_again(
+        &mut self,
+        key: &ObjectKey<'_>,
+        mut value: Value,
+    ) -> Result<String, Obstacle> {
+        let PastReader { registry, context, .. } = self.reader;
+        if registry.storage().get(key.key).await.map_err(Status::unavailable)?.stored.is_some() {
+            return Err(Obstacle::Exists);
+        }
+        self.check_namespace_and_owners(key, &value).await?;
+        require(
+            context,
+            "create",
+            ActedOn { namespace: key.namespace, name: "", ..key.acted_on() },
+        )
+        .await?;
+        let resource = self.find_resource(key, &mut value).await?;
+        let mut notes = vec![kinds::prepare(registry, key, &mut value).await?];
+        if let Some(resource) = resource {
+            let namespace = key.namespace.to_owned();
+            let target = Target { resource, namespace, name: String::new(), subresource: None };
+            let created = self.create_or_reallocate(key, &target, &mut value, &mut notes);
+            let doubt = match self.dry_run {
+                true => self.preview(created).await?,
+                false => created.await.map(|()| None)?,
+            };
+            notes.extend(doubt);
+        }
+        if self.dry_run && (key.is("namespaces") || key.is("serviceaccounts")) {
+            Arc::make_mut(&mut self.assumed).insert(key.key.to_owned(), value.clone());
+        }
+        if !self.dry_run && key.is("resourcequotas") && !self.wait_for_quota(key).await? {
+            notes.push("it is not in force yet, so pods can exceed it".to_owned());
+        }
+        self.restored.insert(object::text(&value, "uid").to_owned());
+        if key.is("namespaces") || key.is("customresourcedefinitions") {
+            self.containers.insert(key.name.to_owned());
+        }
+        notes.retain(|note| !note.is_empty());
+        Ok(notes.join("; "))
+    }
+
+    /// Runs a dry run, and returns a note unless it passes. Its rejection is certain only for the
+    /// first object, because webhooks and policies cannot see the objects that would precede it.
+    async fn preview(
+        &self,
+        dry_run: impl Future<Output = Result<(), Status>>,
+    ) -> Result<Option<String>, Status> {
+        let deadline = self.began + DRY_RUNS_TIMEOUT;
+        let result =
+            if Instant::now() < deadline { timeout_at(deadline, dry_run).await.ok() } else { None };
+        match result {
+            None => Ok(Some("there was no time for its dry run".to_owned())),
+            Some(Ok(())) => Ok(None),
+            Some(Err(status)) if self.restored.is_empty() => Err(status),
+            Some(Err(status)) => {
+                Ok(Some(format!("it MAY FAIL, as in a dry run: {}", status.message)))
+            }
+        }
+    }
+
+    /// Returns whether admission enforces a new quota within the timeout.
+    async fn wait_for_quota(&self, key: &ObjectKey<'_>) -> Result<bool, Status> {
+        let is_counted = |quota: &Value| {
+            object::text(quota, "name") == key.name
+                && quota["status"]["hard"] == quota["spec"]["hard"]
+        };
+        let (registry, deadline) = (self.reader.registry, Instant::now() + CONTROLLER_TIMEOUT);
+        while Instant::now() < deadline {
+            let quotas = registry.list_cached(("", "v1", key.plural), Some(key.namespace)).await?;
+            if quotas.iter().any(is_counted) {
+                return Ok(true);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(false)
+    }
+
+    /// Creates an object, if necessary without the addresses that another object has taken.
+    async fn create_or_reallocate(
+        &self,
+        key: &ObjectKey<'_>,
+        target: &Target,
+        value: &mut Value,
+        notes: &mut Vec<String>,
+    ) -> Result<(), Status> {
+        while let Err(status) = self.create(target, value).await {
+            notes.push(kinds::give_up_allocation(key, value, &status).ok_or(status)?.to_owned());
+        }
+        Ok(())
+    }
+
+    async fn create(&self, target: &Target, value: &Value) -> Result<(), Status> {
+        let undeleted = (!object::text(value, "uid").is_empty()).then(|| Arc::new(value.clone()));
+        let context = RequestContext {
+            undeleted,
+            assumed: Some(Arc::clone(&self.assumed)),
+            options: Arc::new(if self.dry_run { json!({"dryRun": ["All"]}) } else { json!({}) }),
+            ..self.reader.context.clone()
+        };
+        let mut input = Input { value: value.clone(), ..Input::default() };
+        object::metadata_mut(&mut input.value).remove("resourceVersion");
+        let options = CreateOptions { dry_run: self.dry_run, ..CreateOptions::default() };
+        self.reader.registry.create(&context, target, input, &options).await.map(drop)
+    }
+
+    /// Finds a served version, and converts the object to it if that is not its own. Returns `None`
+    /// in a preview if the resource is only served after the undeletion.
+    async fn find_resource(
+        &mut self,
+        key: &ObjectKey<'_>,
+        value: &mut Value,
+    ) -> Result<Option<Arc<ServedResource>>, Status> {
+        let version = text(value, "apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
+        let (name, deadline) = (key.resource(), Instant::now() + CONTROLLER_TIMEOUT);
+        loop {
+            let catalogue = self.reader.registry.catalogue();
+            let served = catalogue
+                .resources()
+                .iter()
+                .filter(|it| (it.group(), it.plural()) == (key.group, key.plural));
+            if let Some(resource) = served
+                .max_by_key(|it| (it.facts.version.as_str() == version, it.is_stored_version()))
+            {
+                if resource.facts.version.as_str() != version {
+                    *value =
+                        resource.convert_stored_custom(value.take()).await?.ok_or_else(|| {
+                            Status::bad_request(format!(
+                                "it was stored as {version}: add that version to the definition \
+                             {name} again; it need not be served"
+                            ))
+                        })?;
+                }
+                return Ok(Some(Arc::clone(resource)));
+            }
+            let is_coming = self.containers.contains(&name);
+            if is_coming && self.dry_run {
+                return Ok(None);
+            }
+            if !is_coming || Instant::now() > deadline {
+                self.containers.remove(&name);
+                let text = format!("{name} is not served: undelete its definition first");
+                return Err(Status::bad_request(text));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn check_namespace_and_owners(
+        &self,
+        key: &ObjectKey<'_>,
+        value: &Value,
+    ) -> Result<(), Obstacle> {
+        let (registry, namespace) = (self.reader.registry, key.namespace);
+        if !namespace.is_empty()
+            && !self.containers.contains(namespace)
+            && registry.get_referenced(("", "v1", "namespaces"), "", namespace).await?.is_none()
+        {
+            return Err(Status::bad_request(format!(
+                "its namespace is gone: undelete namespace/{namespace}"
+            ))
+            .into());
+        }
+        let (catalogue, mut result) = (registry.catalogue(), Ok(()));
+        for owner in items(value, "metadata.ownerReferences") {
+            let (kind, name, uid) = (text(owner, "kind"), text(owner, "name"), text(owner, "uid"));
+            let group = text(owner, "apiVersion").rsplit_once('/').map_or("", |it| it.0);
+            let live = match catalogue
+                .resources()
+                .iter()
+                .find(|it| it.kind() == kind && it.group() == group)
+            {
+                _ if self.restored.contains(uid) => return Ok(()),
+                Some(resource) => registry.get_latest(resource, namespace, name).await?,
+                None => None,
+            };
+            if live.is_some_and(|it| object::text(&it.value, "uid") == uid) {
+                return Ok(());
+            }
+            result =
+                Err(Obstacle::Skipped(format!("its owner {kind}/{name} is gone, or was replaced")));
+        }
+        result
+    }
+}
