@@ -26,5 +26,6 @@ pub use read::timeline::{Target, Timeline};
 pub use time::{InvalidTime, format_time, now_ms, parse_time};
 pub use write::buffer::ChangeBuffer;
 pub use write::{
-    ArchiveSettings, ArchiveSource, ArchiveStatus, Archiver, ClusterKeys, OpenSnapshot,
+    ArchiveContents, ArchiveSettings, ArchiveSource, ArchiveStatus, Archiver, ClusterKeys,
+    OpenSnapshot,
 };

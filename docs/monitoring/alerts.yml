@@ -72,6 +72,13 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.instance }} cannot keep its {{ $labels.archive }} archive current"}
+  - alert: EngramBackupIncomplete
+    expr: >-
+      engram_backup_damaged_files{job=~"engram.*"} > 0 or engram_backup_lacks_keys{job=~"engram.*"} == 1
+      or engram_backup_retention_shortened{job=~"engram.*",archive="shared"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The {{ $labels.archive }} archive of {{ $labels.instance }} cannot restore all that it should"}
   - alert: EngramBackupRehearsalFailed
     expr: engram_backup_rehearsal_failed{job=~"engram.*"} == 1
     for: 0m

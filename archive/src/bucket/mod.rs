@@ -148,6 +148,14 @@ impl Bucket {
             return ArchiveError::missing(read);
         }
         let mut text = format!("{}: {error}", self.url);
+        let element = |name| {
+            Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim_end_matches('.'))
+        };
+        // The rest of an S3 error can repeat the whole request, including a session token.
+        if let Some(code) = element("Code") {
+            let message = element("Message").unwrap_or("the request was rejected");
+            return ArchiveError::Unavailable(format!("{}: {message} ({code})", self.url));
+        }
         let cause = std::iter::successors(error.source(), |it| (*it).source()).last();
         if let Some(cause) = cause.map(ToString::to_string).filter(|it| !text.contains(it)) {
             text = format!("{text}: {cause}");

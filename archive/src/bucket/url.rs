@@ -79,6 +79,11 @@ impl ArchiveUrl {
     /// Creates a client, without sending a request.
     pub(super) fn connect(&self) -> Result<Arc<dyn ObjectStore>> {
         let store = match self {
+            Self::Folder(path) if path.is_file() => {
+                Err("an archive is a folder, but this is a file; for a snapshot, \
+                use `engram util snapshot`"
+                    .into())
+            }
             Self::Folder(path) if !path.is_dir() => Err("there is no such folder".into()),
             Self::Folder(path) => LocalFileSystem::new_with_prefix(path)
                 .map(|it| Arc::new(it.with_fsync(true).with_automatic_cleanup(true)) as _)

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use crate::bucket::{ArchiveUrl, Bucket};
 use crate::error::{ArchiveError, Result};
-use crate::format::KEYS;
+use crate::format::{KEYS, SNAPSHOTS};
 use crate::keys::PrivateKeys;
 use timeline::Timeline;
 
@@ -40,7 +40,11 @@ impl Archive {
     pub fn timelines(&self) -> Result<Vec<Timeline>> {
         let all = Timeline::list_all(&self.bucket)?;
         if all.is_empty() {
-            return Err(ArchiveError::Invalid(format!("{} holds no archive", self.bucket.url)));
+            let problem = match self.bucket.list_folders()?.iter().any(|it| it == SNAPSHOTS) {
+                true => "looks like one timeline: name the folder above it",
+                false => "holds no archive",
+            };
+            return Err(ArchiveError::Invalid(format!("{} {problem}", self.bucket.url)));
         }
         Ok(all)
     }

@@ -21,6 +21,8 @@ const UPLOAD_DELAY: Duration = Duration::from_millis(800);
 const FILE_BYTES: usize = 4 << 20;
 /// The interval at which the writer updates the head, and at which followers read it.
 const HEAD_INTERVAL: Duration = Duration::from_secs(10);
+/// How often in a row a follower may find the heads unchanged.
+const STALE_READS_MAX: u32 = 2;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 pub(super) fn run(writer: &Writer) {
@@ -29,7 +31,7 @@ pub(super) fn run(writer: &Writer) {
         run: FileRun::default(),
         saved_head: None,
         saved_keys: None,
-        followed: None,
+        followed: FollowedHeads::default(),
     };
     writer.repeat(0, RETRY_PAUSE_MAX, || uploader.step());
     if let Err(error) = uploader.upload_due().and_then(|()| uploader.save_head()) {
@@ -42,8 +44,15 @@ struct Uploader<'a> {
     run: FileRun,
     saved_head: Option<(Instant, TimelineHead)>,
     saved_keys: Option<ClusterKeys>,
-    /// When this member last read the head as a follower.
-    followed: Option<Instant>,
+    followed: FollowedHeads,
+}
+
+/// The heads that this member last read as a follower.
+#[derive(Default)]
+struct FollowedHeads {
+    heads: Vec<TimelineHead>,
+    read: Option<Instant>,
+    stale_reads: u32,
 }
 
 /// The latest small files, which will be merged.
@@ -59,31 +68,50 @@ impl Uploader<'_> {
             return self.follow();
         }
         if self.writer.session().is_none() {
+            self.followed = FollowedHeads::default();
+            let since = Instant::now() - self.writer.buffer.backlog().0;
+            self.writer.state.lock().unrestorable_since.get_or_insert(since);
             self.begin_session()?;
         }
         self.upload_due()?;
         self.save_head()
     }
 
-    /// Drops the entries that the leader has archived.
     fn follow(&mut self) -> Result<()> {
         // A leader that steps down in order to stop may be the last member with a quorum.
         let flushed = self.upload_due().and_then(|()| self.save_head());
         let mut state = self.writer.state.lock();
         (state.session, state.unrestorable_since) = (None, None);
         drop(state);
-        if self.followed.is_some_and(|at| at.elapsed() < HEAD_INTERVAL) {
-            return flushed;
+        if self.followed.read.is_none_or(|at| at.elapsed() >= HEAD_INTERVAL) {
+            self.read_heads()?;
         }
-        let bucket = self.writer.bucket()?;
-        for name in Timeline::list_names(bucket)?.iter().rev().take(3) {
-            let end = ignore_damage(Timeline::read_head(bucket, name))?.and_then(|head| head.end);
-            if end.is_some_and(|end| self.writer.buffer.release(end)) {
+        if self.followed.stale_reads > STALE_READS_MAX {
+            let text = "the leader's uploads do not arrive here: check its log, and that \
+                --backup-url names the same bucket or shared folder on all members";
+            return Err(ArchiveError::Unavailable(text.to_owned()));
+        }
+        flushed
+    }
+
+    /// Drops the entries that the leader has archived, and notices if it archives nothing here.
+    fn read_heads(&mut self) -> Result<()> {
+        let (bucket, mut heads) = (self.writer.bucket()?, Vec::new());
+        for name in Timeline::list_names(bucket)?.iter().rev() {
+            let Some(head) = ignore_damage(Timeline::read_head(bucket, name))? else { continue };
+            let is_own = head.end.is_some_and(|end| self.writer.buffer.release(end));
+            heads.push(head);
+            if is_own {
                 break;
             }
         }
-        self.followed = Some(Instant::now());
-        flushed
+        let stale_reads = self.followed.stale_reads + 1;
+        // No member writes while there is no leader.
+        let is_stale = heads == self.followed.heads
+            && (stale_reads <= STALE_READS_MAX || self.writer.source.catch_up().is_ok());
+        let stale_reads = if is_stale { stale_reads } else { 0 };
+        self.followed = FollowedHeads { heads, read: Some(Instant::now()), stale_reads };
+        Ok(())
     }
 
     fn begin_session(&mut self) -> Result<()> {
@@ -110,9 +138,7 @@ impl Uploader<'_> {
             }
         };
         let (began, mut state) = (Instant::now(), self.writer.state.lock());
-        if head.snapshot.is_none() {
-            state.unrestorable_since.get_or_insert(began - buffer.backlog().0);
-        }
+        state.unrestorable_since.take_if(|_| head.snapshot.is_some());
         buffer.release(head.end.unwrap_or_default());
         state.session = Some(Session { began, timeline, head });
         (self.run, self.saved_head, self.saved_keys) = Default::default();

@@ -91,10 +91,25 @@ pub struct ArchiveStatus {
     pub gap: Duration,
     /// The latest record of the timeline.
     pub head: TimelineHead,
-    /// The size of the archive at the last pruning.
-    pub bytes: u64,
+    /// The results of the last pruning and the last check, if this member is the writer.
+    pub contents: ArchiveContents,
+    /// Whether a shared archive lacks the keys of its `engram cluster`, for want of a public key.
+    pub lacks_keys: bool,
     /// The last error of either thread, unless it has succeeded since.
     pub error: Option<String>,
+}
+
+/// The writer's knowledge of the files in its archive.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ArchiveContents {
+    /// The total size.
+    pub bytes: u64,
+    /// The age of the oldest snapshot.
+    pub retained: Duration,
+    /// Whether the size limit has removed points that the retention would have kept.
+    pub is_shortened: bool,
+    /// The number of missing or damaged files.
+    pub damaged_files: usize,
 }
 
 /// The running writer of one archive.
@@ -120,11 +135,11 @@ struct Writer {
 #[derive(Default)]
 struct WriterState {
     session: Option<Session>,
-    /// Since when the timeline has had no snapshot.
+    /// Since when the writer has not known of a snapshot that its changes continue.
     unrestorable_since: Option<Instant>,
     /// The size of the changes that this process has written: uncompressed, and as stored.
     written_bytes: (u64, u64),
-    archive_bytes: u64,
+    contents: ArchiveContents,
     /// The files that were merged into others.
     obsolete: Vec<String>,
     errors: [Option<String>; 2],
@@ -178,11 +193,14 @@ impl Archiver {
         let (is_writer, (backlog, _)) = (self.shared.must_write(), self.shared.buffer.backlog());
         let state = self.shared.state.lock();
         let gap = backlog.max(state.unrestorable_since.map_or(Duration::ZERO, |it| it.elapsed()));
+        let head = state.session.as_ref().map(|it| it.head.clone()).unwrap_or_default();
+        let ArchiveSettings { is_local, public_keys, .. } = self.settings();
         ArchiveStatus {
             is_writer,
             gap: if is_writer { gap } else { Duration::ZERO },
-            head: state.session.as_ref().map(|it| it.head.clone()).unwrap_or_default(),
-            bytes: state.archive_bytes,
+            contents: if is_writer { state.contents } else { ArchiveContents::default() },
+            lacks_keys: !is_local && !head.owner.is_empty() && public_keys.is_empty(),
+            head,
             error: state.errors.iter().flatten().next().cloned(),
         }
     }

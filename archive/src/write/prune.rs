@@ -5,7 +5,9 @@
 //! archive of a lost cluster is after an empty start, it stays for the whole retention, even above
 //! the size limit. Files with other names are never touched.
 
-use super::ArchiveSettings;
+use std::time::Duration;
+
+use super::{ArchiveContents, ArchiveSettings};
 use crate::bucket::Bucket;
 use crate::error::Result;
 use crate::format::{CHANGES, HEAD, KEYS, SNAPSHOTS, parse_file_path};
@@ -13,8 +15,13 @@ use crate::read::chain::MERGED_FILES_MAX;
 use crate::read::timeline::{ArchiveFile, Timeline, ignore_damage, read_ends};
 use crate::time::now_ms;
 
-/// Prunes the archive for the writer of the timeline `own`, and returns its remaining size.
-pub(super) fn prune(bucket: &Bucket, own: &str, settings: &ArchiveSettings) -> Result<u64> {
+/// Prunes the archive for the writer of the timeline `own`, and updates `contents`.
+pub(super) fn prune(
+    bucket: &Bucket,
+    own: &str,
+    settings: &ArchiveSettings,
+    contents: &mut ArchiveContents,
+) -> Result<()> {
     let all = Timeline::list_all(bucket)?;
     for (name, folder) in all.iter().flat_map(|it| [(&it.name, SNAPSHOTS), (&it.name, CHANGES)]) {
         bucket.remove_abandoned(&format!("{name}/{folder}"), |it| {
@@ -22,10 +29,11 @@ pub(super) fn prune(bucket: &Bucket, own: &str, settings: &ArchiveSettings) -> R
         });
     }
     let total: u64 = all.iter().map(Timeline::bytes).sum();
+    contents.bytes = total;
     let Some((own, newest)) =
         all.iter().find(|it| it.name == own).and_then(|it| Some((it, it.snapshots.last()?)))
     else {
-        return Ok(total);
+        return Ok(());
     };
     let cutoff_ms =
         now_ms().saturating_sub(settings.retention.as_millis().try_into().unwrap_or(i64::MAX));
@@ -45,7 +53,14 @@ pub(super) fn prune(bucket: &Bucket, own: &str, settings: &ArchiveSettings) -> R
         .enumerate()
         .flat_map(|(at, it)| (0..it.snapshots.len()).map(move |it| (at, it)));
     for (at, snapshot) in snapshots {
-        if line[at].snapshots[snapshot].position.time_ms > cutoff_ms && remaining <= bytes_max {
+        let time_ms = line[at].snapshots[snapshot].position.time_ms;
+        let is_done = time_ms > cutoff_ms && remaining <= bytes_max;
+        if !is_done || oldest.is_none() {
+            contents.retained = Duration::from_millis((now_ms() - time_ms).try_into().unwrap_or(0));
+            contents.is_shortened =
+                time_ms > cutoff_ms && (contents.is_shortened || oldest.is_some());
+        }
+        if is_done {
             break;
         }
         let (snapshots, changes) = list_before(line[at], snapshot);
@@ -53,7 +68,7 @@ pub(super) fn prune(bucket: &Bucket, own: &str, settings: &ArchiveSettings) -> R
         remaining = total - freed.chain(line[..at].iter().map(|it| it.bytes())).sum::<u64>();
         oldest = Some((at, snapshot));
     }
-    let Some((at, snapshot)) = oldest else { return Ok(total) };
+    let Some((at, snapshot)) = oldest else { return Ok(()) };
     for timeline in &line[..at] {
         tracing::info!(archive = %settings.url, timeline = timeline.name, "pruning a timeline");
         delete(bucket, &timeline.snapshots, &timeline.changes)?;
@@ -62,7 +77,8 @@ pub(super) fn prune(bucket: &Bucket, own: &str, settings: &ArchiveSettings) -> R
     let (snapshots, changes) = list_before(line[at], snapshot);
     let needed = count_reaching(bucket, changes, line[at].snapshots[snapshot].position.index)?;
     delete(bucket, snapshots, &changes[..changes.len() - needed])?;
-    Ok(remaining)
+    contents.bytes = remaining;
+    Ok(())
 }
 
 /// Returns the snapshots and the changes that precede the snapshot with this number.

@@ -41,6 +41,7 @@ struct Upkeep<'a> {
     /// The uncompressed bytes that were written before the newest snapshot, or before the session.
     plain_bytes_before: u64,
     checked: Instant,
+    checked_all: Option<Instant>,
     has_own_snapshot: bool,
     must_replace_snapshot: bool,
 }
@@ -54,6 +55,7 @@ impl<'a> Upkeep<'a> {
             last_round: None,
             plain_bytes_before,
             checked: Instant::now(),
+            checked_all: None,
             has_own_snapshot: false,
             must_replace_snapshot: false,
         }
@@ -81,8 +83,10 @@ impl<'a> Upkeep<'a> {
         }
         if self.is_rehearsal_due() {
             self.rehearse()?;
-        } else if self.checked.elapsed() >= interval * ROUNDS_PER_CHECK {
+        }
+        if !self.must_replace_snapshot && self.checked.elapsed() >= interval * ROUNDS_PER_CHECK {
             self.check_newest_chain()?;
+            self.check_all_files()?;
         }
         pruned?;
         self.last_round = Some((Instant::now(), written)).filter(|_| !self.must_replace_snapshot);
@@ -93,8 +97,14 @@ impl<'a> Upkeep<'a> {
         let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?);
         let obsolete = std::mem::take(&mut self.writer.state.lock().obsolete);
         bucket.delete(obsolete)?;
-        let bytes = prune::prune(bucket, &self.session.timeline, settings)?;
-        self.writer.state.lock().archive_bytes = bytes;
+        let before = self.writer.state.lock().contents;
+        let mut contents = before;
+        prune::prune(bucket, &self.session.timeline, settings, &mut contents)?;
+        if contents.is_shortened && !before.is_shortened {
+            let (url, retained_s) = (&settings.url, contents.retained.as_secs());
+            tracing::warn!(archive = %url, retained_s, "the size limit shortens the retention");
+        }
+        self.writer.state.lock().contents = contents;
         Ok(())
     }
 
@@ -162,20 +172,40 @@ impl<'a> Upkeep<'a> {
 
     /// Asks for a new snapshot if a file that the latest state needs was deleted or cut short.
     fn check_newest_chain(&mut self) -> Result<()> {
-        let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?.clone());
-        let mut timeline = Timeline::list(&bucket, &self.session.timeline)?;
+        let mut timeline = Timeline::list(self.writer.bucket()?, &self.session.timeline)?;
         timeline.snapshots.drain(..timeline.snapshots.len().saturating_sub(1));
         timeline.changes =
             timeline.changes_from(timeline.start().unwrap_or_default().index).to_vec();
-        let found = Archive { bucket, keys: Default::default(), scratch: settings.scratch.clone() }
-            .inspect(&timeline, false)?;
+        let found = self.open_archive()?.inspect(&timeline, false)?;
         self.must_replace_snapshot =
             found.ranges.last().is_none_or(|it| it.last.index < timeline.end.index);
-        if let Some(error) = found.damage.last().filter(|_| self.must_replace_snapshot) {
-            tracing::error!(archive = %settings.url, %error, "the archive is damaged");
-        }
+        self.checked_all.take_if(|_| self.must_replace_snapshot);
         self.checked = Instant::now();
         Ok(())
+    }
+
+    /// Counts the damaged files of all periods, once in each snapshot interval.
+    fn check_all_files(&mut self) -> Result<()> {
+        let settings = &self.writer.settings;
+        if self.checked_all.is_some_and(|at| at.elapsed() < settings.snapshot_interval) {
+            return Ok(());
+        }
+        let (archive, mut damage) = (self.open_archive()?, Vec::new());
+        let all = Timeline::list_all(&archive.bucket)?;
+        for timeline in all.iter().filter(|it| it.head.owner == self.session.head.owner) {
+            damage.extend(archive.inspect(timeline, false)?.damage);
+        }
+        if let Some(error) = damage.last() {
+            tracing::error!(archive = %settings.url, %error, "the archive is damaged");
+        }
+        self.writer.state.lock().contents.damaged_files = damage.len();
+        self.checked_all = Some(Instant::now());
+        Ok(())
+    }
+
+    fn open_archive(&self) -> Result<Archive> {
+        let (keys, scratch) = (self.writer.own_key.clone(), self.writer.settings.scratch.clone());
+        Ok(Archive { bucket: self.writer.bucket()?.clone(), keys, scratch })
     }
 
     fn is_rehearsal_due(&self) -> bool {
@@ -186,13 +216,12 @@ impl<'a> Upkeep<'a> {
     }
 
     fn rehearse(&mut self) -> Result<()> {
-        let Writer { settings, own_key, data_keys, source, .. } = self.writer;
+        let Writer { settings, data_keys, source, .. } = self.writer;
         // This process cannot decrypt the files of earlier writers.
         if !data_keys.is_empty() && !self.has_own_snapshot {
             self.take_snapshot()?;
         }
-        let bucket = self.writer.bucket()?.clone();
-        let archive = Archive { bucket, keys: own_key.clone(), scratch: settings.scratch.clone() };
+        let archive = self.open_archive()?;
         let result = source.rehearse(&|position| {
             self.wait_until_archived(position)?;
             let timeline = Timeline::list(&archive.bucket, &self.session.timeline)?;
@@ -214,6 +243,7 @@ impl<'a> Upkeep<'a> {
         }
         self.must_replace_snapshot =
             !matches!(result, Ok(()) | Err(ArchiveError::Unavailable(_) | ArchiveError::Io(_)));
+        self.checked_all = None;
         self.writer.update_head(&self.session, |head| {
             (head.rehearsed_ms, head.rehearsal_failed) = (now_ms(), result.is_err());
         });

@@ -53,6 +53,7 @@ fn retention_keeps_a_restorable_chain_and_the_files_of_others() {
     wait_until(|| restore(&archive, None, Target::Revision(2)).contains("before the first point"));
     assert_eq!(restore(&archive, None, Target::Latest), "b");
     assert!(foreign.exists());
+    assert!(!archiver.status().contents.is_shortened);
 }
 
 #[test]
@@ -61,10 +62,12 @@ fn the_size_limit_shortens_the_retention() {
     let archiver =
         model.start(ArchiveSettings { bytes_max: Some(limit), ..settings(folder.path()) });
     let archive = open(folder.path(), PrivateKeys::default());
+    assert!(!archiver.status().contents.is_shortened);
     for _ in 0..30 {
         model.archive(&archiver, &Vec::from_iter(rand::random_iter::<u8>().take(40_000)));
         wait_until(|| archive.timelines().unwrap()[0].bytes() <= limit);
     }
+    wait_until(|| archiver.status().contents.is_shortened);
     wait_until(|| {
         archive.fetch(&archive.timelines().unwrap()[0], Target::Revision(30), &|_, _| ()).is_ok()
     });
@@ -160,4 +163,18 @@ fn a_truncated_snapshot_is_found_without_reading_it_and_is_replaced_without_a_re
     wait_until(|| {
         archive.fetch(&archive.timelines().unwrap()[0], Target::Latest, &|_, _| ()).is_ok()
     });
+}
+
+#[test]
+fn damage_before_the_newest_snapshot_is_reported_until_it_is_repaired() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    let snapshot_interval = Duration::from_secs(1);
+    let archiver = model.start(ArchiveSettings { snapshot_interval, ..settings(folder.path()) });
+    let [_, last] = [b"a", b"b"].map(|value| model.archive(&archiver, value));
+    wait_until(|| archiver.status().head.snapshot.is_some_and(|it| it.index == last.index));
+    let (file, moved) = (list_files(folder.path(), "changes").remove(0), folder.path().join("x"));
+    fs::rename(&file, &moved).unwrap();
+    wait_until(|| archiver.status().contents.damaged_files == 1);
+    fs::rename(&moved, &file).unwrap();
+    wait_until(|| archiver.status().contents.damaged_files == 0);
 }

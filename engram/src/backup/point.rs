@@ -60,6 +60,11 @@ pub(crate) fn read_private_keys(file: Option<&Path>) -> Result<PrivateKeys> {
 
 /// Opens an archive. Its temporary files go to the volume of the path `near`, which need not exist.
 pub(crate) fn open_archive(url: &str, key_file: Option<&Path>, near: &Path) -> Result<Archive> {
+    for (state, archive) in [("cluster", "archive"), ("n1/member", "n1/archive")] {
+        let [state, archive] = [state, archive].map(|it| Path::new(url).join(it));
+        let is_data_dir = state.is_dir() && archive.is_dir();
+        ensure!(!is_data_dir, "{url} is a data directory: its archive is {}", archive.display());
+    }
     let near = std::path::absolute(near)?;
     let scratch = near.ancestors().find(|path| path.is_dir()).unwrap_or(&near);
     Ok(Archive::open(&url.parse()?, read_private_keys(key_file)?, scratch.to_owned())?)

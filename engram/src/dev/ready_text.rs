@@ -120,7 +120,13 @@ fn kubernetes_line(options: &Options, kubernetes: &Kubernetes) -> String {
                     format!("{} simulated {nodes}, whose pods do not really run", info.sim_nodes)
                 }
             };
-            format!("  Kubernetes  {}           {note}\n", info.url)
+            let fork = options.fork.report.get().map_or_else(String::new, |it| {
+                format!(
+                    "  Fork        {} objects were copied; no webhook or kubelet is called\n",
+                    it.objects
+                )
+            });
+            format!("  Kubernetes  {}           {note}\n{fork}", info.url)
         }
     }
 }
@@ -128,6 +134,12 @@ fn kubernetes_line(options: &Options, kubernetes: &Kubernetes) -> String {
 /// Returns example commands that work with any kubectl.
 fn kubectl_examples(options: &Options, kubernetes: &Kubernetes) -> String {
     let Kubernetes::Served(info) = kubernetes else { return String::new() };
+    if options.fork.is_fork() {
+        return format!(
+            "  export KUBECONFIG={}\n  kubectl get pods -A\n",
+            info.kubeconfig.display()
+        );
+    }
     if let Some(host) = &options.containers.host {
         return format!(
             "  export KUBECONFIG={}\n  \

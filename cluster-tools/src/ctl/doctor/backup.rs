@@ -7,43 +7,112 @@ use super::finding::Finding;
 const CHECK: &str = "backup";
 const GAP_WARNING_S: f64 = 10.0;
 const GAP_BAD_S: f64 = 300.0;
+/// A local archive has a size limit by default, so only a period below this is reported.
+const LOCAL_RETAINED_MIN_S: f64 = 24.0 * 3600.0;
 
 /// Returns `None` if no member has an archive.
 pub(super) fn check(examination: &Examination) -> Option<Finding> {
     let samples = || examination.samples.iter().filter(|sample| sample.metrics.is_some());
-    let archives =
-        samples().flat_map(|it| ["shared", "local"].map(|archive| check_archive(it, archive)));
-    let mut parts = Vec::from_iter(archives.flatten());
-    let has_url = |sample: &Sample| check_archive(sample, "shared").is_some();
+    let archives = Vec::from_iter(samples().flat_map(|sample| {
+        ["shared", "local"].into_iter().filter_map(|kind| ArchiveSample::find(sample, kind))
+    }));
+    let mut parts = Vec::from_iter(archives.iter().map(ArchiveSample::check_writer));
+    parts.extend(archives.iter().filter_map(ArchiveSample::check_contents));
+    let has_url = |sample: &Sample| ArchiveSample::find(sample, "shared").is_some();
     let is_shared = samples().any(has_url);
     parts.extend(samples().filter(|it| is_shared && !has_url(it)).map(|sample| {
         Finding::warning(CHECK, format!("the backup stops while {} leads", sample.name()))
             .with_next_step("give every member the same --backup-url")
     }));
     let summary = match is_shared {
+        _ if archives.iter().any(ArchiveSample::is_starting) => {
+            "an archive is starting, and is not current yet"
+        }
         true => "the archive is current",
         false => "the archives are current, but only on the members' own disks",
     };
     (!parts.is_empty()).then(|| Finding::worst(CHECK, parts, summary.to_owned()))
 }
 
-fn check_archive(sample: &Sample, archive: &str) -> Option<Finding> {
-    let read = |metric| sample.metrics.as_ref()?.labelled(metric, "archive", archive);
-    let (name, gap_s) = (sample.name(), read("engram_backup_gap_seconds")?);
-    let gap = format!("the {archive} archive of {name} lacks the last {gap_s:.0} s");
-    let finding = if read("engram_backup_rehearsal_failed")? > 0.0 {
-        Finding::bad(
-            CHECK,
-            format!("{name} could not restore the {archive} archive in a rehearsal"),
-        )
-    } else if gap_s > GAP_BAD_S {
-        Finding::bad(CHECK, gap)
-    } else if gap_s > GAP_WARNING_S {
-        Finding::warning(CHECK, gap)
-    } else if read("engram_backup_failing")? > 0.0 {
-        Finding::warning(CHECK, format!("{name} cannot update the {archive} archive"))
-    } else {
-        return Some(Finding::ok(CHECK, name));
-    };
-    Some(finding.with_next_step(format!("search the log of {name} for \"archive\"")))
+/// The metrics of one archive of one member.
+struct ArchiveSample<'a> {
+    sample: &'a Sample,
+    kind: &'static str,
+    gap_s: f64,
+}
+
+impl<'a> ArchiveSample<'a> {
+    fn find(sample: &'a Sample, kind: &'static str) -> Option<Self> {
+        let gap_s =
+            sample.metrics.as_ref()?.labelled("engram_backup_gap_seconds", "archive", kind)?;
+        Some(Self { sample, kind, gap_s })
+    }
+
+    fn read(&self, metric: &str) -> Option<f64> {
+        self.sample.metrics.as_ref()?.labelled(metric, "archive", self.kind)
+    }
+
+    fn is_set(&self, metric: &str) -> bool {
+        self.read(metric) > Some(0.0)
+    }
+
+    /// Returns whether the writer knows of no snapshot, so that the gap is only a lower bound.
+    fn is_starting(&self) -> bool {
+        self.gap_s > 0.0 && self.read("engram_backup_snapshot_timestamp_seconds") == Some(0.0)
+    }
+
+    fn check_writer(&self) -> Finding {
+        let (name, kind, gap_s) = (self.sample.name(), self.kind, self.gap_s);
+        let bound = if self.is_starting() { ", and perhaps everything before" } else { "" };
+        let gap = format!("the {kind} archive of {name} lacks the last {gap_s:.0} s{bound}");
+        let finding = if self.is_set("engram_backup_rehearsal_failed") {
+            Finding::bad(
+                CHECK,
+                format!("{name} could not restore the {kind} archive in a rehearsal"),
+            )
+        } else if gap_s > GAP_BAD_S {
+            Finding::bad(CHECK, gap)
+        } else if gap_s > GAP_WARNING_S {
+            Finding::warning(CHECK, gap)
+        } else if self.is_set("engram_backup_failing") {
+            Finding::warning(CHECK, format!("{name} cannot update the {kind} archive"))
+        } else {
+            return Finding::ok(CHECK, name);
+        };
+        finding.with_next_step(format!("search the log of {name} for \"archive\""))
+    }
+
+    fn check_contents(&self) -> Option<Finding> {
+        let (retained_s, is_local) =
+            (self.read("engram_backup_retained_seconds")?, self.kind == "local");
+        let (problem, next_step) = if self.is_set("engram_backup_damaged_files") {
+            (
+                "has missing or damaged files".to_owned(),
+                "`engram backup list` names them and the intact periods",
+            )
+        } else if self.is_set("engram_backup_lacks_keys") {
+            (
+                "lacks the cluster's keys, so it cannot restore the cluster alone".to_owned(),
+                "run `engram backup keygen`, and give every server --backup-public-key",
+            )
+        } else if self.is_set("engram_backup_retention_shortened")
+            && (!is_local || retained_s < LOCAL_RETAINED_MIN_S)
+        {
+            (
+                format!(
+                    "reaches back only {:.1} hours, because of its size limit",
+                    retained_s / 3600.0
+                ),
+                if is_local {
+                    "raise --local-backup-max-bytes, or lower --backup-retention"
+                } else {
+                    "raise --backup-max-bytes, or lower --backup-retention"
+                },
+            )
+        } else {
+            return None;
+        };
+        let text = format!("the {} archive of {} {problem}", self.kind, self.sample.name());
+        Some(Finding::warning(CHECK, text).with_next_step(next_step))
+    }
 }

@@ -111,6 +111,8 @@ pub(super) fn list_warnings(local: &LocalServer, survey: &Survey) -> Vec<String>
     for contact @ Contact { server, clock_skew_s, .. } in survey.voters() {
         let problems = contact.report().into_iter().flat_map(|it| &it.manifest_problems);
         warnings.extend(problems.map(|text| format!("Manifests on {}: {text}", server.name)));
+        let of_backups = contact.report().into_iter().flat_map(|it| &it.backup_warnings);
+        warnings.extend(of_backups.map(|text| format!("Backup on {}: {text}.", server.name)));
         if clock_skew_s.unsigned_abs() > CLOCK_SKEW_MAX_S {
             warnings.push(format!(
                 "The clock of {} differs from this machine's by {clock_skew_s} s.",

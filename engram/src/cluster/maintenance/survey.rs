@@ -37,6 +37,8 @@ pub(crate) struct ServerReport {
     /// Mistakes in the settings, despite which the server runs.
     #[serde(default)]
     pub(super) setting_problems: Vec<String>,
+    #[serde(default)]
+    pub(super) backup_warnings: Vec<String>,
     pub(super) roster: Roster,
     pub(super) has_leader: bool,
     pub(super) is_leader: bool,
@@ -68,6 +70,7 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         manifest_problems: context.manifest_problems.borrow().clone(),
         roster: Roster::read(member, Roster::load(&context.local.folder).as_ref())?,
         setting_problems: list_setting_problems(context, member),
+        backup_warnings: member.archivers().iter().filter_map(describe_backup_warning).collect(),
         has_leader: leadership.leader.is_some(),
         is_leader: leadership.is_leader,
         last_entry: (last.term, last.index),
@@ -104,6 +107,20 @@ fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String
         }
     }
     problems
+}
+
+fn describe_backup_warning(archiver: &archive::Archiver) -> Option<String> {
+    let (status, settings) = (archiver.status(), archiver.settings());
+    let problem = if status.contents.damaged_files > 0 {
+        "has damaged files: `engram backup list` names them"
+    } else if status.lacks_keys {
+        "lacks the cluster's keys: set --backup-public-key"
+    } else if status.contents.is_shortened && !settings.is_local {
+        "has less than its retention: raise --backup-max-bytes"
+    } else {
+        return status.error.filter(|_| status.gap <= BACKUP_GAP_MAX);
+    };
+    Some(format!("{} {problem}", settings.url))
 }
 
 fn list_faults(member: &Member) -> Vec<String> {

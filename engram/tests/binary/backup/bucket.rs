@@ -101,6 +101,7 @@ async fn a_hundred_revisions_restore_to_their_hashes_despite_killed_leaders_and_
     let flags = format!("--backup-url={url} --backup-snapshot-interval=4s");
     let mut members = join_all((0..3).map(|at| shell.member(&ports, at, &flags))).await;
     shell.until(&format!("backup list {url}"), "TIMELINE").await;
+    shell.fails(&format!("backup list {}", url.replace("backups", "none")), "(NoSuchBucket)").await;
     let channels = join_all(members.iter().map(Process::channel)).await;
     let (mut random, mut hashes, rounds) = (StdRng::seed_from_u64(1), Vec::new(), Cell::new(0));
     let load = async {

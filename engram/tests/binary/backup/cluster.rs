@@ -41,3 +41,12 @@ async fn a_joined_server_continues_the_backup_with_rotated_keys() {
     assert_eq!(new.ctl("get a --print-value-only").await.trim(), "1");
     assert!(new.read("cluster/keyring.json") == second.read("cluster/keyring.json"));
 }
+
+#[tokio::test]
+async fn the_status_warns_of_a_shared_archive_without_the_keys() {
+    let shell = Shell::new();
+    let flags = format!("--store-only --backup-url={}", shell.path("archive").display());
+    let [server] = start_cluster(&flags).await;
+    wait_until("a warning", async || server.ok("status").await.contains("--backup-public-key"))
+        .await;
+}

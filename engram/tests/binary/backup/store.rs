@@ -128,3 +128,33 @@ async fn an_archive_of_format_1_is_restored_whole() {
         shell.fails(&format!("{ctl} get k --rev=2"), "compacted").await;
     }
 }
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_path_near_an_archive_is_rejected_with_the_right_one() {
+    let shell = Shell::new();
+    let _dev = shell.dev().await;
+    let timeline = shell.path("dev/n1/archive").read_dir().unwrap().next().unwrap().unwrap().path();
+    shell.fails(&format!("backup list {}", timeline.display()), "the folder above it").await;
+    shell.fails("backup list dev/kubeconfig", "this is a file").await;
+    shell.fails("dev --from=dev --data-dir=fork", "its archive is dev/n1/archive").await;
+}
+
+#[tokio::test]
+async fn doctor_reports_a_folder_that_the_members_do_not_share() {
+    let (shell, ports) = (Shell::new(), [(); 2].map(|()| free_ports()));
+    let flags = [0, 1].map(|at| format!("--backup-url=archive{at}"));
+    let _members = join_all((0..2).map(|at| shell.member(&ports, at, &flags[at]))).await;
+    let doctor = format!("ctl --endpoints=127.0.0.1:{} doctor", ports[0]);
+    shell.until(&doctor, "cannot update the shared archive").await;
+}
+
+#[tokio::test]
+async fn doctor_does_not_call_an_archive_current_that_has_never_responded() {
+    let (shell, silent) = (Shell::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let flags = format!("--backup-url=s3://b?endpoint=http://{}", silent.local_addr().unwrap());
+    let member = shell.member(&[free_ports()], 0, &flags).await;
+    let doctor = format!("ctl --endpoints=127.0.0.1:{} doctor", member.port);
+    assert!(!shell.run(&doctor).await.1.contains("archive is current"));
+    shell.until(&doctor, "perhaps everything before").await;
+}
