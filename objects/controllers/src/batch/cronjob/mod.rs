@@ -107,14 +107,39 @@ impl CronJobs {
         jobs.sort_by_key(|job| start_time(job));
         let before = cron_job.status.clone().unwrap_or_default();
         let mut status = before.clone();
+        let controlled = jobs.len();
+        self.add_listed_jobs(key, &status, &mut jobs).await?;
         self.update_active_jobs(&cron_job, &jobs, &mut status);
         // An old Job that cannot be deleted must not keep new Jobs from starting.
-        self.clean_up(&cron_job, &jobs).await;
+        self.clean_up(&cron_job, &jobs[..controlled]).await;
         let result = self.sync_jobs(key, &cron_job, &jobs, &mut status).await;
         if status != before {
             self.write_status(key, &cron_job, &status).await?;
         }
         result
+    }
+
+    /// Adds the active Jobs that exist, but that the cache does not show as controlled. An
+    /// undeleted Job gets its owner only after the CronJob is back.
+    async fn add_listed_jobs(
+        &self,
+        key: &ObjectKey,
+        status: &CronJobStatus,
+        jobs: &mut Vec<Arc<Job>>,
+    ) -> Result<(), Error> {
+        let api = Api::<Job>::namespaced(self.client.clone(), &key.namespace);
+        for ObjectReference { name, uid, .. } in status.active.iter().flatten() {
+            let is_unknown = jobs.iter().all(|job| job.metadata.uid != *uid);
+            if let Some(name) = name
+                .as_deref()
+                .filter(|it| is_unknown && values::formats::dns_subdomain(it).is_empty())
+            {
+                jobs.extend(
+                    api.get_opt(name).await?.filter(|it| it.metadata.uid == *uid).map(Arc::new),
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Updates the list of active Jobs and the last successful time in the status.

@@ -87,6 +87,11 @@ impl Namespaces {
         if !is_being_deleted(namespace.meta()) || !has_finalizer {
             return Ok(None);
         }
+        // The cache may lag behind a namespace that was created again, or undeleted with its UID.
+        let live = Api::<Namespace>::all(self.client.clone()).get_opt(&key.name).await?;
+        if !live.is_some_and(|it| is_being_deleted(it.meta())) {
+            return Ok(None);
+        }
         let left = contents::delete(&self.client, &key.name).await;
         self.write_conditions(&namespace, &left).await?;
         if let Some(first) = left.errors.first() {
@@ -134,7 +139,7 @@ impl Namespaces {
         let name = namespace.name_any();
         // Read the namespace again, because its conditions were just written.
         let Some(mut live) = api.get_opt(&name).await? else { return Ok(()) };
-        if live.meta().uid != namespace.meta().uid {
+        if live.meta().uid != namespace.meta().uid || !is_being_deleted(live.meta()) {
             return Ok(());
         }
         let spec = live.spec.get_or_insert_default();
