@@ -8,6 +8,8 @@ use serde_json::Value;
 use crate::help::{align_columns, escape_controls};
 
 const VALUE_CHARS_MAX: usize = 200;
+/// A longer preview repeats its warnings at the end.
+const SCREEN_LINES: usize = 40;
 
 /// A history or an undeletion. Each lacks some of the fields.
 #[derive(Default, Deserialize)]
@@ -105,7 +107,17 @@ fn describe_field(FieldChange { path, old, new }: &FieldChange) -> Vec<String> {
 pub(super) fn preview(plan: &PastResponse) -> String {
     let author =
         if plan.author.is_empty() { "an unknown user" } else { &escape_controls(&plan.author) };
-    format!("Deleted at {} by {author}.\n{}", plan.time, list_actions(&Vec::from_iter(&plan.items)))
+    let mut items = Vec::from_iter(&plan.items);
+    let mut text = format!("Deleted at {} by {author}.\n{}", plan.time, list_actions(&items));
+    items.retain(|it| {
+        let note = it.note.as_deref().unwrap_or_default();
+        !note.is_empty()
+            && !["pods", "endpoints", "endpointslices.discovery.k8s.io"].contains(&&*it.resource)
+    });
+    if plan.items.len() > SCREEN_LINES && (1..plan.items.len() / 2).contains(&items.len()) {
+        text += &format!("Of these, note:\n{}", list_actions(&items));
+    }
+    text + &format!("{} to restore.\n", plan.count("restore"))
 }
 
 /// Lists the results that differ from the preview, and counts the restored objects.

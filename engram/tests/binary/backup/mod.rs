@@ -6,6 +6,7 @@ mod fork;
 mod past;
 mod store;
 mod undelete;
+mod workloads;
 
 use std::path::Path;
 

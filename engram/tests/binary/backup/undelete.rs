@@ -27,7 +27,7 @@ async fn create_dependent(kubectl: &Kubectl, version: &str, widget: &str, name: 
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn dependents_come_back_after_their_owners_and_no_live_object_is_overwritten() {
+async fn dependents_come_back_with_their_owners_and_no_live_object_is_overwritten() {
     let shell = Shell::new();
     let (_dev, kubectl) = shell.dev().await;
     for line in [
@@ -55,8 +55,8 @@ async fn dependents_come_back_after_their_owners_and_no_live_object_is_overwritt
         &[
             "by *admin",
             "restore*namespaces/shop",
-            "restore*deployments",
             "restore*replicasets",
+            "restore*deployments",
             "skip*pods/web",
         ],
     );

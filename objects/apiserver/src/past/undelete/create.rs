@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::super::keys::ObjectKey;
 use super::super::{PastReader, require};
 use super::kinds;
-use super::plan::EarlierAttempt;
+use super::plan::{Candidate, EarlierAttempt};
 
 /// How long a restored definition may take to be served, and a quota to be counted.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,6 +41,12 @@ impl From<Status> for Obstacle {
 
 pub(super) struct Undeletion<'a> {
     reader: &'a PastReader<'a>,
+    /// The key of the object that the user has named.
+    named: &'a str,
+    /// The keys of all objects to restore, by their UIDs.
+    planned: HashMap<&'a str, &'a str>,
+    /// The claims and Secrets that could not be restored.
+    failed: Vec<&'a Candidate<'a>>,
     dry_run: bool,
     began: Instant,
     /// The namespace and the accounts that a preview would restore, which admission looks up.
@@ -54,31 +60,48 @@ pub(super) struct Undeletion<'a> {
 }
 
 impl<'a> Undeletion<'a> {
-    pub(super) fn new(reader: &'a PastReader<'a>, dry_run: bool) -> Self {
-        let (assumed, restored, containers, unowned) = Default::default();
-        Self { reader, dry_run, began: Instant::now(), assumed, restored, containers, unowned }
+    pub(super) fn new(
+        reader: &'a PastReader<'a>,
+        named: &'a str,
+        all: &'a [Candidate<'a>],
+        dry_run: bool,
+    ) -> Self {
+        let (failed, assumed, restored, containers, unowned) = Default::default();
+        let (planned, began) =
+            (all.iter().map(|it| (&*it.identities[0], it.key.key)).collect(), Instant::now());
+        Self {
+            reader,
+            named,
+            planned,
+            failed,
+            dry_run,
+            began,
+            assumed,
+            restored,
+            containers,
+            unowned,
+        }
     }
 
     /// Restores one object, and returns a note on the parts of it that do not come back.
     pub(super) async fn restore(
         &mut self,
-        key: &ObjectKey<'a>,
-        mut value: Value,
+        candidate: &'a Candidate<'a>,
+        value: Value,
         earlier: Option<EarlierAttempt<'_>>,
     ) -> Result<String, Obstacle> {
-        let owned = kinds::precedes_owners(key, &value).then(|| {
-            let owners = object::metadata_mut(&mut value).remove("ownerReferences");
-            json!({"metadata": {"uid": value["metadata"]["uid"], "ownerReferences": owners}})
-        });
+        let key = &candidate.key;
         match earlier {
             Some(EarlierAttempt::DeletedAgain(deletion)) => {
                 let time = format_time(deletion.time_ms);
                 let reason = format!("it was deleted again at {time}: undelete it by its name");
                 return Err(Obstacle::Skipped(reason));
             }
-            Some(EarlierAttempt::Unowned) if owned.is_some() => {
+            Some(EarlierAttempt::Unowned(uid))
+                if self.check_owners_return(key, &value).await.is_ok() =>
+            {
                 require(&self.reader.context, "patch", key.acted_on()).await?;
-                self.unowned.extend(owned.map(|patch| (*key, patch)));
+                self.attach_later(key, &uid, &value["metadata"]["ownerReferences"]);
                 return Ok("it is back already, and only lacks its owner references".to_owned());
             }
             _ => {}
@@ -91,9 +114,88 @@ impl<'a> Undeletion<'a> {
                 self.patch(key, &settings).await?;
                 Ok("a controller has created it first, so its former tokens do not work".to_owned())
             }
-            (result, _) => {
-                result.inspect(|_| self.unowned.extend(owned.map(|patch| (*key, patch))))
+            (failure @ Err(Obstacle::Failed(_)), _) if kinds::holds_data(key) => {
+                self.failed.push(candidate);
+                failure
             }
+            (result, _) => result,
+        }
+    }
+
+    fn attach_later(&mut self, key: &ObjectKey<'a>, uid: &str, owners: &Value) {
+        self.unowned.push((*key, json!({"metadata": {"uid": uid, "ownerReferences": owners}})));
+    }
+
+    /// Checks that one of an object's owners exists, or is about to be restored.
+    async fn check_owners_return(
+        &self,
+        key: &ObjectKey<'_>,
+        value: &Value,
+    ) -> Result<(), Obstacle> {
+        for owner in items(value, "metadata.ownerReferences") {
+            let uid = text(owner, "uid");
+            let is_held = self.failed.iter().any(|it| it.owners.iter().any(|it| it == uid));
+            if let Some(planned) = self.planned.get(uid).filter(|_| !is_held)
+                && !self.exists(planned).await?
+            {
+                return Ok(());
+            }
+        }
+        self.check_namespace_and_owners(key, value).await
+    }
+
+    async fn exists(&self, key: &str) -> Result<bool, Status> {
+        Ok(self
+            .reader
+            .registry
+            .storage()
+            .get(key)
+            .await
+            .map_err(Status::unavailable)?
+            .stored
+            .is_some())
+    }
+
+    /// Checks that an object may be created now. If it has to be created without its owner
+    /// references, they are removed and returned.
+    async fn check_creation(
+        &self,
+        key: &ObjectKey<'_>,
+        value: &mut Value,
+    ) -> Result<Option<Value>, Obstacle> {
+        if self.exists(key.key).await? {
+            return Err(Obstacle::Exists);
+        }
+        let is_needed = |it: &&&Candidate<'_>| {
+            it.owners.iter().any(|uid| uid == object::text(value, "uid"))
+                || kinds::creates_claim(key, value, &it.key)
+        };
+        if let Some(Candidate { key, .. }) = self.failed.iter().find(is_needed) {
+            let (resource, name) = (key.resource(), key.name);
+            return Err(Obstacle::Skipped(format!(
+                "it would replace {resource}/{name}, which must exist first"
+            )));
+        }
+        let is_orphan = match kinds::is_revision(key) {
+            true => self.check_owners_return(key, value).await.map(|()| false)?,
+            false => {
+                key.key == self.named
+                    && matches!(
+                        self.check_namespace_and_owners(key, value).await,
+                        Err(Obstacle::Skipped(_))
+                    )
+            }
+        };
+        let is_detached = is_orphan || kinds::precedes_owners(key, value);
+        let owners = is_detached.then(|| object::metadata_mut(value).remove("ownerReferences"));
+        self.check_namespace_and_owners(key, value).await?;
+        let all = ActedOn { namespace: key.namespace, name: "", ..key.acted_on() };
+        match require(&self.reader.context, "create", all).await {
+            // The default roles `admin` and `edit` lack this right.
+            Err(_) if key.is("controllerrevisions") => Err(Obstacle::Skipped(
+                "you may not create it, so ALL pods get the newest template".to_owned(),
+            )),
+            allowed => Ok(allowed.map(|()| owners.flatten())?),
         }
     }
 
@@ -122,8 +224,7 @@ impl<'a> Undeletion<'a> {
 
     async fn patch(&self, key: &ObjectKey<'_>, patch: &Value) -> Result<(), Status> {
         let PastReader { registry, context, .. } = self.reader;
-        let resource =
-            registry.resource(key.group, "v1", key.plural).ok_or_else(Status::no_such_path)?;
+        let resource = self.find_served(key, "v1").ok_or_else(Status::no_such_path)?;
         let target = Target {
             resource,
             namespace: key.namespace.to_owned(),
@@ -140,22 +241,12 @@ impl<'a> Undeletion<'a> {
 
     async fn create_again(
         &mut self,
-        key: &ObjectKey<'_>,
+        key: &ObjectKey<'a>,
         mut value: Value,
     ) -> Result<String, Obstacle> {
-        let PastReader { registry, context, .. } = self.reader;
-        if registry.storage().get(key.key).await.map_err(Status::unavailable)?.stored.is_some() {
-            return Err(Obstacle::Exists);
-        }
-        self.check_namespace_and_owners(key, &value).await?;
-        require(
-            context,
-            "create",
-            ActedOn { namespace: key.namespace, name: "", ..key.acted_on() },
-        )
-        .await?;
+        let owners = self.check_creation(key, &mut value).await?;
         let resource = self.find_resource(key, &mut value).await?;
-        let mut notes = vec![kinds::prepare(registry, key, &mut value).await?];
+        let mut notes = vec![kinds::prepare(self.reader.registry, key, &mut value).await?];
         if let Some(resource) = resource {
             let namespace = key.namespace.to_owned();
             let target = Target { resource, namespace, name: String::new(), subresource: None };
@@ -173,7 +264,10 @@ impl<'a> Undeletion<'a> {
             notes.push("it is not in force yet, so pods can exceed it".to_owned());
         }
         self.restored.insert(object::text(&value, "uid").to_owned());
-        if key.is("namespaces") || key.is("customresourcedefinitions") {
+        if let Some(owners) = owners {
+            self.attach_later(key, object::text(&value, "uid"), &owners);
+        }
+        if kinds::is_container(key) {
             self.containers.insert(key.name.to_owned());
         }
         notes.retain(|note| !note.is_empty());
@@ -244,6 +338,14 @@ impl<'a> Undeletion<'a> {
         self.reader.registry.create(&context, target, input, &options).await.map(drop)
     }
 
+    fn find_served(&self, key: &ObjectKey<'_>, preferred: &str) -> Option<Arc<ServedResource>> {
+        let catalogue = self.reader.registry.catalogue();
+        let all = catalogue.resources().iter();
+        all.filter(|it| (it.group(), it.plural()) == (key.group, key.plural))
+            .max_by_key(|it| (it.facts.version.as_str() == preferred, it.is_stored_version()))
+            .cloned()
+    }
+
     /// Finds a served version, and converts the object to it if that is not its own. Returns `None`
     /// in a preview if the resource is only served after the undeletion.
     async fn find_resource(
@@ -254,14 +356,7 @@ impl<'a> Undeletion<'a> {
         let version = text(value, "apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
         let (name, deadline) = (key.resource(), Instant::now() + CONTROLLER_TIMEOUT);
         loop {
-            let catalogue = self.reader.registry.catalogue();
-            let served = catalogue
-                .resources()
-                .iter()
-                .filter(|it| (it.group(), it.plural()) == (key.group, key.plural));
-            if let Some(resource) = served
-                .max_by_key(|it| (it.facts.version.as_str() == version, it.is_stored_version()))
-            {
+            if let Some(resource) = self.find_served(key, &version) {
                 if resource.facts.version.as_str() != version {
                     *value =
                         resource.convert_stored_custom(value.take()).await?.ok_or_else(|| {
@@ -271,7 +366,7 @@ impl<'a> Undeletion<'a> {
                             ))
                         })?;
                 }
-                return Ok(Some(Arc::clone(resource)));
+                return Ok(Some(resource));
             }
             let is_coming = self.containers.contains(&name);
             if is_coming && self.dry_run {

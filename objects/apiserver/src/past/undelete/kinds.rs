@@ -9,7 +9,7 @@ use super::super::keys::ObjectKey;
 
 /// The resources that others need, in the order of their creation. A quota follows the objects
 /// with data, which it must not reject, and precedes all objects that create pods.
-const FIRST: [&str; 13] = [
+const FIRST: [&str; 15] = [
     "namespaces",
     "customresourcedefinitions",
     "serviceaccounts",
@@ -23,6 +23,8 @@ const FIRST: [&str; 13] = [
     "services",
     "resourcequotas",
     "jobs",
+    "controllerrevisions",
+    "replicasets",
 ];
 /// A claim with these annotations counts as bound.
 const BINDING_ANNOTATIONS: [&str; 3] =
@@ -35,12 +37,60 @@ pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
 
 /// Returns whether an object is created before its owners, and gets its references to them
 /// afterwards. Their controllers would otherwise replace it at once: with an empty volume, a new
-/// password or a second run.
+/// password, a second run or the wrong step of a rollout.
 pub(super) fn precedes_owners(key: &ObjectKey<'_>, value: &Value) -> bool {
     let owners = items(value, "metadata.ownerReferences");
-    ["persistentvolumeclaims", "secrets", "jobs"].iter().any(|plural| key.is(plural))
+    (holds_data(key) || is_revision(key) || is_container(key) || key.is("jobs"))
         && !owners.is_empty()
         && owners.iter().all(|owner| owner["kind"] != "Pod")
+}
+
+/// Returns whether an object's owners must wait if it cannot be restored.
+pub(super) fn holds_data(key: &ObjectKey<'_>) -> bool {
+    key.is("persistentvolumeclaims") || key.is("secrets")
+}
+
+/// Returns whether an object is a step of a rollout, which must not come back without its owner.
+pub(super) fn is_revision(key: &ObjectKey<'_>) -> bool {
+    key.is("replicasets") || key.is("controllerrevisions")
+}
+
+pub(super) fn is_container(key: &ObjectKey<'_>) -> bool {
+    key.is("namespaces") || key.is("customresourcedefinitions")
+}
+
+/// Returns the names by which [`list_owners`] refers to an object.
+pub(super) fn list_identities(key: &ObjectKey<'_>, value: &Value) -> [String; 2] {
+    [
+        object::text(value, "uid").to_owned(),
+        format!("{}/{}/{}", key.resource(), key.namespace, key.name),
+    ]
+}
+
+/// Names the objects whose deletion takes an object along, with or without an owner reference.
+pub(super) fn list_owners(key: &ObjectKey<'_>, value: &Value) -> Vec<String> {
+    let ObjectKey { namespace, name, .. } = key;
+    let account = value["metadata"]["annotations"]["kubernetes.io/service-account.uid"].as_str();
+    let definition =
+        || format!("customresourcedefinitions.apiextensions.k8s.io//{}", key.resource());
+    let implied = [
+        (!namespace.is_empty()).then(|| format!("namespaces//{namespace}")),
+        key.built_in.is_none().then(definition),
+        key.is("endpoints").then(|| format!("services/{namespace}/{name}")),
+        account.filter(|_| key.is("secrets")).map(str::to_owned),
+    ];
+    let named =
+        items(value, "metadata.ownerReferences").iter().map(|it| text(it, "uid").to_owned());
+    named.chain(implied.into_iter().flatten()).filter(|it| !it.is_empty()).collect()
+}
+
+/// Returns whether an object is a StatefulSet that would create this claim.
+pub(super) fn creates_claim(key: &ObjectKey<'_>, value: &Value, claim: &ObjectKey<'_>) -> bool {
+    let prefix = claim.name.rsplit_once('-').map_or("", |it| it.0);
+    let mut templates = items(value, "spec.volumeClaimTemplates").iter();
+    claim.is("persistentvolumeclaims")
+        && claim.namespace == key.namespace
+        && templates.any(|it| format!("{}-{}", object::text(it, "name"), key.name) == prefix)
 }
 
 /// Returns a patch with the settings of an object that a controller creates in every new namespace.
@@ -71,6 +121,7 @@ pub(super) fn find_reason_to_skip(key: &ObjectKey<'_>, value: &Value) -> Option<
             Some("it had finished, and would run again")
         }
         "pods" | "endpointslices" if has_controller => Some("its controller creates it again"),
+        "configmaps" if key.name == "kube-root-ca.crt" => Some("its controller creates it again"),
         "endpoints"
             if value["metadata"]["labels"]["endpoints.kubernetes.io/managed-by"].is_string() =>
         {
@@ -92,7 +143,12 @@ pub(super) async fn prepare(
     value: &mut Value,
 ) -> Result<String, Status> {
     // Without its status, a finished Job would run again, and so might the task of an operator.
-    if key.built_in.is_some() && key.group != "batch" {
+    if key.group == "apps"
+        && let Some(status) = value.get_mut("status").and_then(Value::as_object_mut)
+    {
+        // These fields identify the revisions of a rollout.
+        status.retain(|name, _| name.ends_with("Revision") || name == "collisionCount");
+    } else if key.built_in.is_some() && key.group != "batch" {
         remove(value, &["status"]);
     }
     let note = match key.built_in.map(|resource| resource.plural()) {
@@ -108,7 +164,12 @@ pub(super) async fn prepare(
                 .iter()
                 .any(|it| matches!(text(it, "type"), "Complete" | "Failed")) =>
         {
+            // The time in which it was deleted must not count against its deadline.
+            remove(&mut value["status"], &["startTime"]);
             "this version had not finished, so it runs again"
+        }
+        Some("jobs") if !value["spec"]["ttlSecondsAfterFinished"].is_null() => {
+            "it is deleted again if its ttlSecondsAfterFinished is over"
         }
         Some("serviceaccounts") => "its unexpired tokens work again",
         Some("services") if text(value, "spec.type") == "LoadBalancer" => {
@@ -130,24 +191,39 @@ async fn prepare_claim(registry: &Registry, claim: &mut Value) -> Result<String,
         return Ok(String::new());
     }
     let volume = registry.get_referenced(("", "v1", "persistentvolumes"), "", &name).await?;
-    let note = match volume.as_ref().map(|it| (it, text(it, "spec.claimRef.uid"))) {
-        None => format!("the volume {name} was deleted, and its contents do not come back"),
-        Some((_, uid)) if !["", object::text(claim, "uid")].contains(&uid) => {
-            format!("the volume {name} belongs to another claim now")
-        }
-        Some((volume, _))
-            if object::is_deleting(volume)
-                || (is_erased_on_release(volume) && text(volume, "status.phase") != "Failed") =>
+    let loss = match volume.as_ref().map(|it| (it, &it["spec"]["claimRef"])) {
+        None => Some("was deleted, and its contents do not come back"),
+        Some((_, holder))
+            if ["uid", "name", "namespace"]
+                .iter()
+                .any(|it| !["", object::text(claim, it)].contains(&text(holder, it))) =>
         {
-            format!("the volume {name} is being erased, and its contents do not come back")
+            Some("belongs to another claim now")
         }
-        Some(_) => return Ok(format!("it gets the volume {name} back, with its contents")),
+        Some((volume, holder))
+            if object::is_deleting(volume)
+                || (is_erased_on_release(volume)
+                    && !text(holder, "uid").is_empty()
+                    && text(volume, "status.phase") != "Failed") =>
+        {
+            Some("is being erased, and its contents do not come back")
+        }
+        Some(_) => None,
     };
-    remove(&mut claim["spec"], &["volumeName"]);
+    let Some(note) = loss else {
+        // The claim is bound again, in case the volume's reference to it was cleared.
+        remove(&mut claim["metadata"]["annotations"], &["pv.kubernetes.io/bind-completed"]);
+        return Ok(format!("it gets the volume {name} back, with its contents"));
+    };
     if let Some(annotations) = claim["metadata"]["annotations"].as_object_mut() {
         annotations.retain(|name, _| !BINDING_ANNOTATIONS.iter().any(|it| name.starts_with(it)));
     }
-    Ok(format!("{note}: the claim needs a new volume"))
+    remove(&mut claim["spec"], &["volumeName"]);
+    // The former UID would match the old volume, and give a new volume the same name.
+    if volume.is_some() {
+        claim["metadata"]["uid"] = registry.seams().uid().into();
+    }
+    Ok(format!("the volume {name} {note}: the claim needs a new volume"))
 }
 
 fn is_erased_on_release(volume: &Value) -> bool {

@@ -42,11 +42,12 @@ impl PastReader<'_> {
                 "the object was deleted again after the preview",
             ));
         }
-        let journal = self.scan_related(&deletion).await?;
+        let journal = self.scan_when_finished(&deletion).await?;
         let named = request.object.named_key(&self.layout);
-        let mut undeletion = Undeletion::new(self, request.dry_run);
+        let candidates = self.list_deleted(&journal, &deletion).await?;
+        let mut undeletion = Undeletion::new(self, &deletion.key, &candidates, request.dry_run);
         let (mut results, mut notes, mut is_partial) = (Vec::new(), journal.notes.clone(), false);
-        for candidate in self.list_deleted(&journal, &deletion).await? {
+        for candidate in &candidates {
             let key = candidate.key;
             if self.check_shown(&key, named.as_deref()).await.is_err() {
                 is_partial = true;
@@ -57,8 +58,8 @@ impl PastReader<'_> {
                 if let Some(reason) = kinds::find_reason_to_skip(&key, &value) {
                     return Err(Obstacle::Skipped(reason.to_owned()));
                 }
-                let earlier = self.find_earlier_attempt(&journal, &candidate, &deletion).await;
-                undeletion.restore(&key, value, earlier).await
+                let earlier = self.find_earlier_attempt(&journal, candidate, &deletion).await;
+                undeletion.restore(candidate, value, earlier).await
             };
             let (action, note) = match restored.await {
                 Ok(note) => (if request.dry_run { "restore" } else { "restored" }, note),
@@ -76,6 +77,13 @@ impl PastReader<'_> {
         notes.extend(
             is_partial.then(|| "the objects that you may not read are left out".to_owned()),
         );
+        notes.extend(deletion.previous_ms.filter(|_| request.dry_run).map(format_time).map(
+            |time| {
+                format!(
+                    "it was also deleted at {time}; --at with an earlier time undoes that deletion"
+                )
+            },
+        ));
         let (time, author) = (format_time(deletion.start.time_ms), &*deletion.start.author);
         Ok(json!({
             "time": time, "author": author, "revision": revision, "items": results, "notes": notes,

@@ -1,9 +1,10 @@
 //! Finds a deletion in the archive, and the objects that it took along.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::{Duration, Instant};
 
 use api_base::status::{Reason, Status};
-use api_base::tables::read::{items, text};
+use api_base::tables::read::items;
 use archive::{Journal, KeyVersion, Target, format_time};
 use registry::object;
 
@@ -12,25 +13,32 @@ use super::super::keys::ObjectKey;
 use super::{UndeleteRequest, kinds};
 
 const OBJECTS_MAX: usize = 50_000;
+/// The time without a deleted dependent after which the garbage collector counts as finished.
+const QUIET_MS: u64 = 2000;
+const DEPENDENTS_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) struct Deletion {
-    key: String,
+    pub(super) key: String,
     /// The change that deleted the object, or marked it for deletion.
     pub(super) start: KeyVersion,
     at_ms: Option<i64>,
     /// The time and the revision at which the object's key was last deleted.
     last_end: (i64, i64),
+    /// Whether the key exists again.
+    is_back: bool,
+    /// The time of the deletion before this one, if the search has found one.
+    pub(super) previous_ms: Option<i64>,
 }
 
 /// The result of an earlier undeletion for one object.
 pub(super) enum EarlierAttempt<'a> {
     /// The object came back, and this change deleted it again.
     DeletedAgain(&'a KeyVersion),
-    /// The object came back, but has not got its owner references.
-    Unowned,
+    /// The object came back with this UID, but has not got its owner references.
+    Unowned(String),
 }
 
-/// An object that existed before the deletion, and was deleted since.
+/// An object that existed before the deletion, and was deleted or marked for deletion since.
 #[derive(Clone)]
 pub(super) struct Candidate<'a> {
     pub(super) key: ObjectKey<'a>,
@@ -38,8 +46,12 @@ pub(super) struct Candidate<'a> {
     pub(super) version: &'a KeyVersion,
     /// The versions of the key after the deletion.
     later: &'a [KeyVersion],
-    uid: String,
-    owners: Vec<String>,
+    /// The time at which it was gone, or `None` while it is terminating.
+    gone_ms: Option<i64>,
+    is_skipped: bool,
+    /// The first one is the UID.
+    pub(super) identities: [String; 2],
+    pub(super) owners: Vec<String>,
     precedes_owners: bool,
 }
 
@@ -84,14 +96,49 @@ impl PastReader<'_> {
                     start: versions[start].clone(),
                     at_ms: request.at_ms,
                     last_end: (last.time_ms, last.revision),
+                    is_back: versions.last().is_some_and(|it| !it.is_deletion()),
+                    previous_ms: versions[..start]
+                        .iter()
+                        .rfind(|it| it.is_deletion())
+                        .map(|it| it.time_ms),
                 });
             }
         }
         Err(not_found())
     }
 
+    /// Waits until a deletion has taken all dependents along, and returns their versions. The
+    /// restored owner would otherwise replace those that vanish later.
+    pub(super) async fn scan_when_finished(&self, deletion: &Deletion) -> Result<Journal, Status> {
+        let began = Instant::now();
+        loop {
+            let (now_ms, journal) = (archive::now_ms(), self.scan_related(deletion).await?);
+            let all = if deletion.is_back {
+                Vec::new()
+            } else {
+                self.list_deleted(&journal, deletion).await?
+            };
+            let is_recent =
+                |it: &Candidate<'_>| it.gone_ms.is_none_or(|ms| ms.abs_diff(now_ms) < QUIET_MS);
+            let Some(Candidate { key, .. }) =
+                all.iter().rfind(|it| !it.is_skipped && is_recent(it))
+            else {
+                return Ok(journal);
+            };
+            if began.elapsed() > DEPENDENTS_TIMEOUT {
+                let name = match self.check_shown(key, None).await {
+                    Ok(()) => format!("{}/{}", key.resource(), key.name),
+                    Err(_) => "a dependent".to_owned(),
+                };
+                let text = format!("{name} is still being deleted: try again when it is gone");
+                return Err(Status::plain(409, Reason::Conflict, text));
+            }
+            tokio::time::sleep(Duration::from_millis(QUIET_MS)).await;
+        }
+    }
+
     /// Collects the versions of all objects that a deletion can have taken along.
-    pub(super) async fn scan_related(&self, deletion: &Deletion) -> Result<Journal, Status> {
+    async fn scan_related(&self, deletion: &Deletion) -> Result<Journal, Status> {
         let target = self.layout.parse(&deletion.key).expect("the key was parsed before");
         let (scope, own) = (target.scope().to_owned(), deletion.key.clone());
         let wants = move |it: &ObjectKey<'_>| {
@@ -108,16 +155,11 @@ impl PastReader<'_> {
         journal: &'a Journal,
         deletion: &Deletion,
     ) -> Result<Vec<Candidate<'a>>, Status> {
-        let target = self.layout.parse(&deletion.key).expect("the key was parsed before");
         let mut candidates = Vec::new();
         for (key, versions) in self.list(journal) {
             candidates.extend(self.find_candidate(journal, key, versions, deletion).await);
         }
-        let chosen = order_with_dependents(&candidates, |it| {
-            it.key == target.key
-                || (target.is("namespaces") && it.namespace == target.name)
-                || (target.is("customresourcedefinitions") && it.resource() == target.name)
-        });
+        let chosen = order_with_dependents(&candidates, |it| it.key == deletion.key);
         match chosen.len() {
             0 => Err(Status::plain(404, Reason::NotFound, "the object did not exist at that time")),
             1..=OBJECTS_MAX => Ok(chosen.into_iter().cloned().collect()),
@@ -135,25 +177,30 @@ impl PastReader<'_> {
         candidate: &Candidate<'a>,
         deletion: &Deletion,
     ) -> Option<EarlierAttempt<'a>> {
-        let Candidate { key, later, uid, precedes_owners, .. } = candidate;
+        let Candidate { key, later, version, .. } = candidate;
         let life = later.split_inclusive(KeyVersion::is_deletion).next_back()?;
         let (first, last) = (life.first()?, life.last()?);
-        // A restored pod has a new UID.
-        let is_same = key.is("pods")
-            || object::text(&self.decode(journal, key, first).await.ok()?, "uid") == uid;
+        let old = self.decode(journal, key, version).await.ok()?;
+        let new = self.decode(journal, key, first).await.ok()?;
+        let has_same = |field| object::text(&old, field) == object::text(&new, field);
+        // A restored pod has a new UID, and so has a claim that lost its volume.
+        let is_same = has_same("uid")
+            || key.is("pods")
+            || (key.is("persistentvolumeclaims") && has_same("creationTimestamp"));
         if !is_same || (first.time_ms, first.revision) < deletion.last_end {
             return None;
         }
         if last.is_deletion() {
             return Some(EarlierAttempt::DeletedAgain(last));
         }
-        for version in precedes_owners.then_some(life)? {
+        let had_owners = !key.is("pods") && !items(&old, "metadata.ownerReferences").is_empty();
+        for version in had_owners.then_some(life)? {
             let value = self.decode(journal, key, version).await.ok()?;
             if !items(&value, "metadata.ownerReferences").is_empty() {
                 return None;
             }
         }
-        Some(EarlierAttempt::Unowned)
+        Some(EarlierAttempt::Unowned(object::text(&new, "uid").to_owned()))
     }
 
     async fn find_candidate<'a>(
@@ -168,22 +215,25 @@ impl PastReader<'_> {
             it.is_initial || (deletion.at_ms.is_none() && (it.time_ms, it.revision) < start)
         };
         let life = &versions[versions.iter().take_while(is_earlier).count().checked_sub(1)?..];
-        let end = life.iter().position(KeyVersion::is_deletion)?;
-        let (version, last) = (&life[0], life[..end].last()?);
+        let end = life.iter().position(KeyVersion::is_deletion).unwrap_or(life.len());
+        let (version, gone) = (&life[0], life.get(end));
         // An unreadable object stays a candidate, so that its failure is reported.
-        if object::is_deleting(&self.decode(journal, &key, version).await.unwrap_or_default()) {
+        let last = life[..end].last().filter(|_| life.len() > 1)?;
+        let last = self.decode(journal, &key, last).await.unwrap_or_default();
+        if (gone.is_none() && !object::is_deleting(&last))
+            || object::is_deleting(&self.decode(journal, &key, version).await.unwrap_or_default())
+        {
             return None;
         }
-        // An object that was orphaned first was not taken along by its owner.
-        let last = self.decode(journal, &key, last).await.unwrap_or_default();
-        let owners =
-            items(&last, "metadata.ownerReferences").iter().map(|it| text(it, "uid").to_owned());
         Some(Candidate {
             key,
             version,
-            later: &life[end + 1..],
-            uid: object::text(&last, "uid").to_owned(),
-            owners: owners.collect(),
+            later: life.get(end + 1..).unwrap_or_default(),
+            gone_ms: gone.map(|it| it.time_ms),
+            is_skipped: kinds::find_reason_to_skip(&key, &last).is_some(),
+            identities: kinds::list_identities(&key, &last),
+            // An object that was orphaned first was not taken along by its owner.
+            owners: kinds::list_owners(&key, &last),
             precedes_owners: kinds::precedes_owners(&key, &last),
         })
     }
@@ -198,7 +248,9 @@ fn order_with_dependents<'a, 'k>(
     for (at, candidate) in all.iter().enumerate() {
         candidate.owners.iter().for_each(|owner| dependents.entry(owner).or_default().push(at));
     }
-    let dependents_of = |at: usize| dependents.get(&*all[at].uid).into_iter().flatten().copied();
+    let dependents_of = |at: usize| {
+        all[at].identities.iter().filter_map(|it| dependents.get(it.as_str())).flatten().copied()
+    };
     // The number of each chosen object's owners that are chosen too, and not in the order yet.
     let mut waiting = BTreeMap::from_iter(
         (0..all.len()).filter(|at| is_selected(&all[*at].key)).map(|at| (at, 0)),

@@ -1,0 +1,152 @@
+//! Tests that undeleted workloads continue as they were, and with their volumes.
+
+use super::*;
+
+const CLAIM: &str = "{resources: {requests: {storage: 1Gi}}, accessModes: [ReadWriteOnce]}";
+
+async fn create_set(kubectl: &Kubectl, fields: &str) {
+    let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: db, image: 'db:1'}]}}";
+    let set = format!(
+        "{{apiVersion: apps/v1, kind: StatefulSet, metadata: {{name: db}},
+        spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}, {fields}}}}}"
+    );
+    apply(kubectl, &set).await;
+    kubectl.ok("rollout status statefulset/db").await;
+}
+
+async fn create_volume(kubectl: &Kubectl) {
+    let volume = "{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk,
+        annotations: {pv.kubernetes.io/provisioned-by: example.com}},
+        spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /disk}}}";
+    apply(kubectl, volume).await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_partitioned_or_paused_rollout_keeps_its_images() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    create_set(
+        &kubectl,
+        "replicas: 2, updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 1}}",
+    )
+    .await;
+    kubectl.ok("set image statefulset/db db=db:2").await;
+    kubectl.ok("create deployment web --image=web:1").await;
+    for version in 2..=4 {
+        kubectl.ok(&format!("set image deployment/web web=web:{version}")).await;
+        kubectl.ok("rollout status deployment/web").await;
+    }
+    kubectl.ok("rollout pause deployment/web").await;
+    kubectl.ok("set image deployment/web web=web:5").await;
+    let images = "get pods -o jsonpath=[{.items[*].spec.containers[0].image}]";
+    kubectl.until(images, "[db:1 db:2 web:4]").await;
+    kubectl.ok("delete statefulset/db deployment/web").await;
+    kubectl.until(images, "[]").await;
+    shell.ok("past undelete statefulset/db --yes").await;
+    shell.ok("past undelete deployment/web --yes").await;
+    kubectl.until(images, "[db:1 db:2 web:4]").await;
+
+    kubectl.ok("delete deployment/web --cascade=foreground").await;
+    kubectl.ok("create deployment web --image=other").await;
+    assert_lines(
+        &shell.ok("past undelete deployment/web --yes").await,
+        &["skip*replicasets*was replaced", "Nothing is left", "also deleted at"],
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_stateful_set_waits_for_a_claim_that_is_terminating_or_rejected() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    create_volume(&kubectl).await;
+    let fields = format!(
+        "persistentVolumeClaimRetentionPolicy: {{whenDeleted: Delete, whenScaled: Delete}},
+        volumeClaimTemplates: [{{metadata: {{name: data, finalizers: [a.io/b]}}, spec: {CLAIM}}}]"
+    );
+    create_set(&kubectl, &fields).await;
+    let release = r#"patch pvc data-db-0 --type=merge -p {"metadata":{"finalizers":null}}"#;
+    let undelete = "past undelete statefulset/db --yes";
+    kubectl.ok("delete statefulset db").await;
+    kubectl.until("get pvc", "Terminating").await;
+    shell.fails(undelete, "data-db-0 is still being deleted").await;
+    kubectl.ok(release).await;
+    kubectl.ok("create quota none --hard=persistentvolumeclaims=0").await;
+    kubectl.until("get quota", "0/0").await;
+    shell.fails(undelete, "data-db-0, which must exist first").await;
+    kubectl.ok("delete quota none").await;
+    shell.ok(undelete).await;
+    kubectl.ok("rollout status statefulset/db").await;
+
+    kubectl.ok(release).await;
+    kubectl.ok("scale statefulset db --replicas=0").await;
+    kubectl.until("get pv", "Released").await;
+    assert_lines(&shell.ok("past undelete pvc/data-db-0 --yes").await, &["without an owner"]);
+    kubectl.until("get pvc", "Bound").await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_claim_gets_a_volume_that_was_freed_but_not_one_that_is_being_erased() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    create_volume(&kubectl).await;
+    let kind = "apiVersion: v1, kind: PersistentVolumeClaim";
+    apply(&kubectl, &format!("{{{kind}, metadata: {{name: data}}, spec: {CLAIM}}}")).await;
+    for (spec, note) in [
+        (r#"{"claimRef":{"uid":null}}"#, "with its contents"),
+        (r#"{"persistentVolumeReclaimPolicy":"Delete"}"#, "is being erased"),
+    ] {
+        kubectl.until("get pvc", "Bound").await;
+        kubectl.ok("delete pvc data").await;
+        kubectl.until("get pv", "Released").await;
+        kubectl.ok(&format!(r#"patch pv disk -p {{"spec":{spec}}}"#)).await;
+        assert_lines(&shell.ok("past undelete pvc/data --yes").await, &[note]);
+    }
+    let uid = kubectl.ok("get pvc data -o jsonpath={.metadata.uid}").await;
+    assert!(!kubectl.ok("get pv -o yaml").await.contains(&uid));
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_cron_job_remembers_a_running_job_that_lacks_its_owner() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    kubectl.ok("create cronjob nightly --image=busybox --schedule=@yearly").await;
+    kubectl.ok("create job running --image=busybox -- sleep 3000").await;
+    let uid = kubectl.ok("get job running -o jsonpath={.metadata.uid}").await;
+    let active = [("running", &*uid), ("gone", "0")]
+        .map(|it| serde_json::json!({"name": it.0, "uid": it.1}));
+    let patch = serde_json::json!({"status": {"active": active}});
+    kubectl.ok(&format!("patch cronjob nightly --subresource=status -p {patch}")).await;
+    kubectl.until("get cronjob nightly -o jsonpath=[{.status.active[*].name}]", "[running]").await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn objects_come_back_that_were_taken_along_without_an_owner_reference() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    let uid = kubectl.ok("create priorityclass tenant -o jsonpath={.metadata.uid}").await;
+    let namespace = format!(
+        "{{apiVersion: v1, kind: Namespace, metadata: {{name: t, ownerReferences:
+        [{{apiVersion: scheduling.k8s.io/v1, kind: PriorityClass, name: tenant, uid: {uid}}}]}}}}"
+    );
+    apply(&kubectl, &namespace).await;
+    kubectl.ok("-n t create serviceaccount ci").await;
+    let token =
+        "{apiVersion: v1, kind: Secret, type: kubernetes.io/service-account-token, metadata:
+        {name: ci, namespace: t, annotations: {kubernetes.io/service-account.name: ci}}}";
+    apply(&kubectl, token).await;
+    let read = "-n t get secret ci -o jsonpath={.data}";
+    kubectl.until(read, "token").await;
+    let before = kubectl.ok(read).await;
+    for (object, gone) in [("sa/ci", "secret/ci"), ("priorityclass/tenant", "ns/t")] {
+        kubectl.ok(&format!("-n t delete {object}")).await;
+        kubectl.until(&format!("-n t get {gone}"), "not found").await;
+        shell.ok(&format!("past -n t undelete {object} --yes")).await;
+        assert_eq!(kubectl.ok(read).await, before);
+    }
+    assert_lines(&kubectl.ok("get namespace t -o yaml").await, &[&uid]);
+}
