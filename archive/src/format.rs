@@ -1,6 +1,8 @@
 //! The names and the bytes of an archive's files. `docs/reference/archive-format.md` describes
 //! them.
 
+use std::io::Write;
+
 use bytes::Bytes;
 use prost::Message;
 use proto::archive::{Change, ChangesHeader, Position};
@@ -19,6 +21,7 @@ pub(crate) const HEAD: &str = "head";
 pub(crate) const KEYS: &str = "keys";
 pub(crate) const CHANGES: &str = "changes";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
+const CHECKSUMS: &str = "checksums";
 
 /// Returns a name that sorts by time, and that no other writer chooses.
 pub(crate) fn new_timeline_name() -> String {
@@ -51,6 +54,66 @@ pub(crate) fn parse_file_path(timeline: &str, folder: &str, path: &str) -> Optio
         time_ms: parts.next().unwrap_or("0").parse().ok()?,
     };
     (file_path(timeline, folder, position) == path).then_some(position)
+}
+
+/// The size and the hash of a snapshot as it is stored, which are the name of an empty file. They
+/// reveal a missing or altered snapshot without the private key.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct SnapshotChecksum {
+    pub(crate) position: Position,
+    pub(crate) bytes: u64,
+    hash: u128,
+}
+
+impl SnapshotChecksum {
+    /// Calculates the checksum of the bytes that `fill` writes to `output`.
+    pub(crate) fn measure(
+        position: Position,
+        output: &mut dyn Write,
+        fill: impl FnOnce(&mut dyn Write) -> Result<()>,
+    ) -> Result<Self> {
+        let mut hashed = HashedOutput { output, hash: Sha256::new(), bytes: 0 };
+        fill(&mut hashed)?;
+        let hash = u128::from_be_bytes(*hashed.hash.finalize().first_chunk().expect("32 bytes"));
+        Ok(Self { position, bytes: hashed.bytes, hash })
+    }
+
+    pub(crate) fn path(&self, timeline: &str) -> String {
+        format!(
+            "{}-{}-{:032x}",
+            file_path(timeline, CHECKSUMS, self.position),
+            self.bytes,
+            self.hash
+        )
+    }
+
+    /// Reverses [`Self::path`]. Returns `None` for any other path.
+    pub(crate) fn parse(timeline: &str, path: &str) -> Option<Self> {
+        let mut parts = path.rsplitn(3, '-');
+        let (hash, bytes) =
+            (u128::from_str_radix(parts.next()?, 16).ok()?, parts.next()?.parse().ok()?);
+        let position = parse_file_path(timeline, CHECKSUMS, parts.next()?)?;
+        Some(Self { position, bytes, hash }).filter(|it| it.path(timeline) == path)
+    }
+}
+
+struct HashedOutput<'a> {
+    output: &'a mut dyn Write,
+    hash: Sha256,
+    bytes: u64,
+}
+
+impl Write for HashedOutput<'_> {
+    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+        let written = self.output.write(bytes)?;
+        self.hash.update(&bytes[..written]);
+        self.bytes += written as u64;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        self.output.flush()
+    }
 }
 
 pub(crate) fn encode_record(record: &impl Message) -> Vec<u8> {
@@ -100,9 +163,14 @@ pub(crate) fn decode_header(
     if named != Some(start) || header.end.is_none_or(|end| end.index <= start.index) {
         return Err(ArchiveError::damaged(file, "has the content of another file"));
     }
-    match size.cmp(&header.body_bytes.saturating_add(RECORD_BYTES as u64)) {
+    check_size(file, size, header.body_bytes.saturating_add(RECORD_BYTES as u64))?;
+    Ok(header)
+}
+
+pub(crate) fn check_size(file: &str, size: u64, expected: u64) -> Result<()> {
+    match size.cmp(&expected) {
         std::cmp::Ordering::Less => Err(truncated(file)),
-        std::cmp::Ordering::Equal => Ok(header),
+        std::cmp::Ordering::Equal => Ok(()),
         std::cmp::Ordering::Greater => Err(altered(file)),
     }
 }

@@ -26,6 +26,5 @@ pub use read::timeline::{Target, Timeline};
 pub use time::{InvalidTime, format_time, now_ms, parse_time};
 pub use write::buffer::ChangeBuffer;
 pub use write::{
-    ArchiveContents, ArchiveSettings, ArchiveSource, ArchiveStatus, Archiver, ClusterKeys,
-    OpenSnapshot,
+    ArchiveSettings, ArchiveSource, ArchiveStatus, Archiver, ClusterKeys, OpenSnapshot,
 };

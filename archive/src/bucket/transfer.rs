@@ -16,13 +16,13 @@ const ABANDONED_AFTER: Duration = Duration::from_secs(600);
 
 impl Bucket {
     /// Uploads the output of `fill`. The file appears only if `fill` succeeds.
-    pub(crate) fn upload(
+    pub(crate) fn upload<T>(
         &self,
         path: &str,
-        fill: impl FnOnce(&mut dyn Write) -> Result<()>,
-    ) -> Result<()> {
+        fill: impl FnOnce(&mut dyn Write) -> Result<T>,
+    ) -> Result<T> {
         let mut upload = Upload { bucket: self, path, parts: None, buffer: Vec::new() };
-        let result = fill(&mut upload).and_then(|()| upload.finish());
+        let result = fill(&mut upload).and_then(|filled| upload.finish().map(|()| filled));
         if let (Err(_), Some(parts)) = (&result, &mut upload.parts) {
             drop(self.run("", parts.abort()));
         }

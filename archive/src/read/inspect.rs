@@ -5,7 +5,7 @@ use proto::archive::Position;
 use super::Archive;
 use super::timeline::{ArchiveFile, Timeline, read_ends};
 use crate::error::{ArchiveError, Result};
-use crate::format::{self, CHANGES};
+use crate::format::{self, CHANGES, KEYS};
 
 /// Every point from `first` to `last` can be restored.
 #[derive(Clone, Copy, Debug)]
@@ -37,10 +37,26 @@ impl Archive {
         self.inspect_listed(&Timeline::list(&self.bucket, &timeline.name)?, verifies)
     }
 
+    fn check_snapshot(
+        &self,
+        timeline: &Timeline,
+        file: &ArchiveFile,
+        verifies: bool,
+    ) -> Result<()> {
+        if timeline.snapshots.iter().all(|it| it.position != file.position) {
+            return Err(ArchiveError::missing(&file.path));
+        }
+        let expected = timeline.find_checksum(file).map_or(file.bytes.max(1), |it| it.bytes);
+        format::check_size(&file.path, file.bytes, expected)?;
+        if verifies { self.fetch_snapshot(file, &drop).map(drop) } else { Ok(()) }
+    }
+
     fn inspect_listed(&self, timeline: &Timeline, verifies: bool) -> Result<Inspection> {
         let mut found = Inspection::default();
         found.check(Timeline::read_head(&self.bucket, &timeline.name), None)?;
-        if verifies && !self.keys.public().is_empty() {
+        if timeline.expects_keys() && !timeline.has_keys {
+            found.damage.push(ArchiveError::missing(&format!("{}/{KEYS}", timeline.name)));
+        } else if verifies && !self.keys.public().is_empty() {
             found.check(self.cluster_keys(timeline), None)?;
         }
         let verify = |file: &ArchiveFile| {
@@ -54,14 +70,8 @@ impl Archive {
         let mut files = timeline.changes.iter().zip(ends).peekable();
         let mut chain_end = Position::default();
         for snapshot in timeline.expected_snapshots() {
-            let is_newest =
-                timeline.head.snapshot.is_some_and(|it| it.time_ms == snapshot.position.time_ms);
-            if is_newest && (1..timeline.head.snapshot_bytes).contains(&snapshot.bytes) {
-                found.damage.push(ArchiveError::damaged(&snapshot.path, "is truncated".to_owned()));
-                continue;
-            }
-            let is_intact = (!verifies && snapshot.bytes > 0)
-                || found.check(self.fetch_snapshot(&snapshot, &drop), None)?.is_some();
+            let is_intact =
+                found.check(self.check_snapshot(timeline, &snapshot, verifies), None)?.is_some();
             let first = snapshot.position;
             if !is_intact || found.ranges.last().is_some_and(|it| first.index <= it.last.index) {
                 continue;

@@ -52,9 +52,8 @@ impl Archive {
     /// Returns the keys and settings of the `engram cluster` that wrote a timeline, if it has them.
     pub fn cluster_keys(&self, timeline: &Timeline) -> Result<Option<Vec<u8>>> {
         let path = format!("{}/{KEYS}", timeline.name);
-        let was_written = !timeline.head.owner.is_empty() && timeline.head.snapshot_keys != 0;
         match self.bucket.get(&path) {
-            Err(error) if error.is_missing() && !was_written => Ok(None),
+            Err(error) if error.is_missing() && !timeline.expects_keys() => Ok(None),
             sealed => self.keys.unseal_bytes(&path, &sealed?).map(Some),
         }
     }

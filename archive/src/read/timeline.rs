@@ -6,7 +6,7 @@ use proto::archive::{Position, TimelineHead};
 
 use crate::bucket::Bucket;
 use crate::error::{ArchiveError, Result};
-use crate::format::{self, CHANGES, HEAD, RECORD_BYTES, SNAPSHOTS};
+use crate::format::{self, CHANGES, HEAD, KEYS, RECORD_BYTES, SNAPSHOTS, SnapshotChecksum};
 use crate::time::{format_time, now_ms};
 
 /// The longest time for which the head of a running writer stays unchanged.
@@ -83,6 +83,8 @@ pub struct Timeline {
     /// Both lists are sorted by index.
     pub(crate) snapshots: Vec<ArchiveFile>,
     pub(crate) changes: Vec<ArchiveFile>,
+    pub(crate) checksums: Vec<SnapshotChecksum>,
+    pub(crate) has_keys: bool,
 }
 
 impl Timeline {
@@ -115,14 +117,18 @@ impl Timeline {
                 let position = format::parse_file_path(name, folder, path)?;
                 Some(ArchiveFile { path: path.clone(), position, bytes: *bytes })
             }));
-            files.sort_by_key(|file| (file.position.index, file.position.time_ms));
+            files.sort_by_key(|file| snapshot_order(file.position));
             files
         });
         let last = &changes[changes.len().saturating_sub(1)..];
         let written = read_ends(bucket, last).pop().map(ignore_damage).transpose()?.flatten();
         let named = last.iter().chain(snapshots.last()).map(|file| file.position);
         let end = named.chain(head.end).chain(written).max_by_key(|end| end.index);
-        Ok(Self { name: name.to_owned(), head, end: end.unwrap_or_default(), snapshots, changes })
+        let checksums =
+            files.iter().filter_map(|it| SnapshotChecksum::parse(name, &it.0)).collect();
+        let (keys, end) = (format!("{name}/{KEYS}"), end.unwrap_or_default());
+        let has_keys = files.iter().any(|(path, bytes)| *path == keys && *bytes > 0);
+        Ok(Self { name: name.to_owned(), head, end, snapshots, changes, checksums, has_keys })
     }
 
     /// Returns the total size of the files.
@@ -130,22 +136,48 @@ impl Timeline {
         self.snapshots.iter().chain(&self.changes).map(|file| file.bytes).sum()
     }
 
-    /// Returns the snapshots, including the newest one if its file is missing.
+    /// Returns the snapshots, including those whose files are missing.
     pub(crate) fn expected_snapshots(&self) -> Vec<ArchiveFile> {
-        let order = |position: Position| (position.index, position.time_ms);
-        let listed = self.snapshots.last().map(|file| order(file.position));
-        let missing =
-            self.head.snapshot.filter(|it| Some(order(*it)) > listed).map(|position| ArchiveFile {
+        let listed = self.snapshots.last().map(|file| snapshot_order(file.position));
+        let newest = self.head.snapshot.filter(|it| Some(snapshot_order(*it)) > listed);
+        let named =
+            self.checksums.iter().map(|it| it.position).chain(newest).map(|position| ArchiveFile {
                 path: format::file_path(&self.name, SNAPSHOTS, position),
                 position,
                 bytes: 0,
             });
-        self.snapshots.iter().cloned().chain(missing).collect()
+        let mut all = Vec::from_iter(self.snapshots.iter().cloned().chain(named));
+        all.sort_by_key(|file| snapshot_order(file.position));
+        all.dedup_by_key(|file| file.position);
+        all
+    }
+
+    /// Returns `None` if the writer stopped between the snapshot and its checksum.
+    pub(crate) fn find_checksum(&self, snapshot: &ArchiveFile) -> Option<&SnapshotChecksum> {
+        self.checksums.iter().find(|it| it.position == snapshot.position)
+    }
+
+    /// Returns whether the writer has archived the keys of an `engram cluster`.
+    pub(crate) fn expects_keys(&self) -> bool {
+        !self.head.owner.is_empty() && self.head.snapshot_keys != 0
     }
 
     /// Returns the position of the first snapshot.
     pub(crate) fn start(&self) -> Option<Position> {
-        self.snapshots.first().map(|file| file.position).or(self.head.snapshot)
+        let listed = self.snapshots.first().map(|file| file.position).or(self.head.snapshot);
+        self.checksums
+            .iter()
+            .map(|it| it.position)
+            .chain(listed)
+            .min_by_key(|it| snapshot_order(*it))
+    }
+
+    /// Returns whether both timelines were written at the same time, and so by two clusters.
+    fn overlaps(&self, other: &Self) -> bool {
+        [(self, other), (other, self)].iter().all(|(one, other)| {
+            one.name != other.name
+                && other.start().is_some_and(|it| it.time_ms < one.complete_until_ms())
+        })
     }
 
     /// Returns the time up to which the timeline is known to have every change.
@@ -160,14 +192,24 @@ impl Timeline {
         &self.changes[after.saturating_sub(1)..]
     }
 
-    /// Like [`Self::choose`], but rejects a latest state from a store that began with less data
-    /// than the archive had, unless its timeline is named.
+    /// Like [`Self::choose`], but needs the name of a timeline that may be the wrong one: it ran
+    /// beside another, or has the latest state of a store that began with less data.
     pub fn choose_to_restore<'a>(
         all: &'a [Self],
         name: Option<&str>,
         target: Target,
     ) -> Result<&'a Self> {
         let best = Self::choose(all, name, target)?;
+        let is_by_time = name.is_none() && matches!(target, Target::Latest | Target::Time(_));
+        let has_begun = |it: &Self| it.start().is_some_and(|start| target.includes(start));
+        if let Some(other) = all.iter().find(|it| is_by_time && has_begun(it) && it.overlaps(best))
+        {
+            let (older, newer) = ((&best.name).min(&other.name), (&best.name).max(&other.name));
+            return Err(ArchiveError::Invalid(format!(
+                "the timeline {newer} began while {older} was still written, as in a trial \
+                 restore: choose one with --timeline"
+            )));
+        }
         let first = best.start().unwrap_or(best.end).revision;
         let ahead = all.iter().rfind(|it| it.name != best.name && it.end.revision > first);
         match ahead.filter(|_| name.is_none() && target == Target::Latest) {
@@ -212,15 +254,10 @@ impl Timeline {
                 "{target} is before the first point, which is revision {revision}, at {time}"
             ));
         };
-        let precedes = |one: &Self, other: &Self| {
-            Some(one.complete_until_ms()) <= other.start().map(|it| it.time_ms)
-        };
         let is_rival = |it: &&Self| match target {
             _ if it.name == best.name => false,
             Target::Latest | Target::Time(_) => {
-                !precedes(it, best)
-                    && !precedes(best, it)
-                    && reach(best) - reach(it) < ALIVE_WITHIN_MS
+                it.overlaps(best) && reach(best) - reach(it) < ALIVE_WITHIN_MS
             }
             _ => {
                 target.is_reached_at(it.end)
@@ -235,6 +272,10 @@ impl Timeline {
         }
         Ok(best)
     }
+}
+
+pub(crate) fn snapshot_order(position: Position) -> (u64, i64) {
+    (position.index, position.time_ms)
 }
 
 /// Reads the headers of files of changes, and returns the position at which each file ends.

@@ -53,6 +53,7 @@ struct FollowedHeads {
     heads: Vec<TimelineHead>,
     read: Option<Instant>,
     stale_reads: u32,
+    has_other_keys: bool,
 }
 
 /// The latest small files, which will be merged.
@@ -91,15 +92,21 @@ impl Uploader<'_> {
                 --backup-url names the same bucket or shared folder on all members";
             return Err(ArchiveError::Unavailable(text.to_owned()));
         }
+        if self.followed.has_other_keys {
+            let text = "the leader has another --backup-public-key than this member";
+            return Err(ArchiveError::Invalid(text.to_owned()));
+        }
         flushed
     }
 
     /// Drops the entries that the leader has archived, and notices if it archives nothing here.
     fn read_heads(&mut self) -> Result<()> {
         let (bucket, mut heads) = (self.writer.bucket()?, Vec::new());
+        let (own_keys, mut has_other_keys) = (self.writer.settings.public_keys.checksum(), false);
         for name in Timeline::list_names(bucket)?.iter().rev() {
             let Some(head) = ignore_damage(Timeline::read_head(bucket, name))? else { continue };
             let is_own = head.end.is_some_and(|end| self.writer.buffer.release(end));
+            has_other_keys = is_own && head.snapshot.is_some() && head.snapshot_keys != own_keys;
             heads.push(head);
             if is_own {
                 break;
@@ -110,13 +117,20 @@ impl Uploader<'_> {
         let is_stale = heads == self.followed.heads
             && (stale_reads <= STALE_READS_MAX || self.writer.source.catch_up().is_ok());
         let stale_reads = if is_stale { stale_reads } else { 0 };
-        self.followed = FollowedHeads { heads, read: Some(Instant::now()), stale_reads };
+        self.followed =
+            FollowedHeads { heads, read: Some(Instant::now()), stale_reads, has_other_keys };
         Ok(())
     }
 
     fn begin_session(&mut self) -> Result<()> {
         let Writer { buffer, source, settings, .. } = self.writer;
         let mut all = Timeline::list_all(self.writer.bucket()?)?;
+        let is_encrypted = all.last().is_some_and(|it| it.head.snapshot_keys != 0);
+        if is_encrypted && !settings.is_local && settings.public_keys.is_empty() {
+            let text =
+                "the archive is encrypted: give --backup-public-key, or another --backup-url";
+            return Err(ArchiveError::Invalid(text.to_owned()));
+        }
         // Order: a timeline of this cluster that was listed before is not ahead of the buffer now.
         source.catch_up()?;
         // If the last file is damaged, its name is taken and its end is unknown.
@@ -126,9 +140,7 @@ impl Uploader<'_> {
         {
             Some(Timeline { name, head, end, snapshots, .. }) => {
                 let snapshot = snapshots.last().map(|file| file.position);
-                let is_same = snapshot.map(|it| it.time_ms) == head.snapshot.map(|it| it.time_ms);
-                let snapshot_bytes = if is_same { head.snapshot_bytes } else { 0 };
-                (name, TimelineHead { end: Some(end), snapshot, snapshot_bytes, ..head })
+                (name, TimelineHead { end: Some(end), snapshot, ..head })
             }
             None => {
                 let (timeline, end) = (format::new_timeline_name(), buffer.end());
@@ -226,9 +238,9 @@ impl Uploader<'_> {
 
     fn save_head(&mut self) -> Result<()> {
         let Some(session) = self.writer.session() else { return Ok(()) };
-        let events = |head: &TimelineHead| (head.snapshot, head.rehearsed_ms);
+        let events = |head: &TimelineHead| (head.snapshot, head.rehearsed_ms, head.damaged_files);
         match &self.saved_head {
-            // Each snapshot writes the keys again, in case their file was lost.
+            // Each event writes the keys again, in case their file was lost.
             Some((_, saved)) if events(saved) != events(&session.head) => self.saved_keys = None,
             Some((at, _)) if at.elapsed() < HEAD_INTERVAL && !self.is_finishing() => return Ok(()),
             _ => {}

@@ -91,25 +91,21 @@ pub struct ArchiveStatus {
     pub gap: Duration,
     /// The latest record of the timeline.
     pub head: TimelineHead,
-    /// The results of the last pruning and the last check, if this member is the writer.
-    pub contents: ArchiveContents,
+    /// The size of the archive at the last pruning.
+    pub bytes: u64,
+    /// The age of the oldest snapshot, if this member is the writer.
+    pub retained: Duration,
     /// Whether a shared archive lacks the keys of its `engram cluster`, for want of a public key.
     pub lacks_keys: bool,
     /// The last error of either thread, unless it has succeeded since.
     pub error: Option<String>,
 }
 
-/// The writer's knowledge of the files in its archive.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ArchiveContents {
-    /// The total size.
-    pub bytes: u64,
-    /// The age of the oldest snapshot.
-    pub retained: Duration,
-    /// Whether the size limit has removed points that the retention would have kept.
-    pub is_shortened: bool,
-    /// The number of missing or damaged files.
-    pub damaged_files: usize,
+impl ArchiveStatus {
+    /// Returns whether the size limit or another program has removed points within the retention.
+    pub fn is_shortened(&self) -> bool {
+        self.head.shortened_under_mib != 0
+    }
 }
 
 /// The running writer of one archive.
@@ -139,7 +135,8 @@ struct WriterState {
     unrestorable_since: Option<Instant>,
     /// The size of the changes that this process has written: uncompressed, and as stored.
     written_bytes: (u64, u64),
-    contents: ArchiveContents,
+    archive_bytes: u64,
+    retained: Duration,
     /// The files that were merged into others.
     obsolete: Vec<String>,
     errors: [Option<String>; 2],
@@ -198,7 +195,8 @@ impl Archiver {
         ArchiveStatus {
             is_writer,
             gap: if is_writer { gap } else { Duration::ZERO },
-            contents: if is_writer { state.contents } else { ArchiveContents::default() },
+            bytes: state.archive_bytes,
+            retained: if is_writer { state.retained } else { Duration::ZERO },
             lacks_keys: !is_local && !head.owner.is_empty() && public_keys.is_empty(),
             head,
             error: state.errors.iter().flatten().next().cloned(),

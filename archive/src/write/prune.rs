@@ -3,82 +3,160 @@
 //! Invariants: the writer's newest snapshot and all changes after it stay. Another timeline is
 //! deleted only if it ended before the writer's began. If it is ahead of that beginning, as the
 //! archive of a lost cluster is after an empty start, it stays for the whole retention, even above
-//! the size limit. Files with other names are never touched.
+//! the size limit. The oldest snapshot that stays is read before an older one is deleted. Files
+//! with other names are never touched.
 
 use std::time::Duration;
 
-use super::{ArchiveContents, ArchiveSettings};
+use super::ArchiveSettings;
 use crate::bucket::Bucket;
 use crate::error::Result;
-use crate::format::{CHANGES, HEAD, KEYS, SNAPSHOTS, parse_file_path};
+use crate::format::{CHANGES, HEAD, KEYS, SNAPSHOTS, SnapshotChecksum, parse_file_path};
 use crate::read::chain::MERGED_FILES_MAX;
-use crate::read::timeline::{ArchiveFile, Timeline, ignore_damage, read_ends};
+use crate::read::timeline::{ArchiveFile, Timeline, ignore_damage, read_ends, snapshot_order};
 use crate::time::now_ms;
 
-/// Prunes the archive for the writer of the timeline `own`, and updates `contents`.
-pub(super) fn prune(
-    bucket: &Bucket,
-    own: &str,
-    settings: &ArchiveSettings,
-    contents: &mut ArchiveContents,
-) -> Result<()> {
-    let all = Timeline::list_all(bucket)?;
-    for (name, folder) in all.iter().flat_map(|it| [(&it.name, SNAPSHOTS), (&it.name, CHANGES)]) {
-        bucket.remove_abandoned(&format!("{name}/{folder}"), |it| {
-            parse_file_path(name, folder, it).is_some()
-        });
-    }
-    let total: u64 = all.iter().map(Timeline::bytes).sum();
-    contents.bytes = total;
-    let Some((own, newest)) =
-        all.iter().find(|it| it.name == own).and_then(|it| Some((it, it.snapshots.last()?)))
-    else {
-        return Ok(());
-    };
-    let cutoff_ms =
-        now_ms().saturating_sub(settings.retention.as_millis().try_into().unwrap_or(i64::MAX));
-    let is_predecessor = |it: &&Timeline| {
-        it.name != own.name
-            && it.head.owner == own.head.owner
-            && it.complete_until_ms() <= own.head.began_ms
-            && (it.end.revision <= own.head.first_revision || own.head.began_ms <= cutoff_ms)
-    };
-    let line = Vec::from_iter(all.iter().filter(is_predecessor).chain([own]));
-    // The limit leaves space for the next snapshot, and for the changes until the next pruning.
-    let bytes_max =
-        settings.bytes_max.map_or(u64::MAX, |max| (max - max / 8).saturating_sub(newest.bytes));
-    let (mut oldest, mut remaining) = (None, total);
-    let snapshots = line
-        .iter()
-        .enumerate()
-        .flat_map(|(at, it)| (0..it.snapshots.len()).map(move |it| (at, it)));
-    for (at, snapshot) in snapshots {
-        let time_ms = line[at].snapshots[snapshot].position.time_ms;
-        let is_done = time_ms > cutoff_ms && remaining <= bytes_max;
-        if !is_done || oldest.is_none() {
-            contents.retained = Duration::from_millis((now_ms() - time_ms).try_into().unwrap_or(0));
-            contents.is_shortened =
-                time_ms > cutoff_ms && (contents.is_shortened || oldest.is_some());
+/// How long the timelines before a restore stay despite the size limit, for another attempt.
+const KEPT_AFTER_RESTORE: Duration = Duration::from_secs(24 * 3600);
+
+/// The facts that one writer has learned while pruning.
+#[derive(Default)]
+pub(super) struct Pruner {
+    /// The size of the archive.
+    pub(super) bytes: u64,
+    /// The time of the oldest snapshot.
+    pub(super) oldest_ms: Option<i64>,
+    /// Whether points within the retention were removed, for the size limit or by another program.
+    pub(super) is_shortened: bool,
+    /// The paths of the snapshots that do not match their checksums.
+    pub(super) altered: Vec<String>,
+}
+
+/// The number of a timeline in a list, and of one of its snapshots.
+type SnapshotNumber = (usize, usize);
+
+impl Pruner {
+    /// Prunes the archive for the writer of the timeline `own`.
+    pub(super) fn prune(
+        &mut self,
+        bucket: &Bucket,
+        own: &str,
+        settings: &ArchiveSettings,
+    ) -> Result<()> {
+        let all = Timeline::list_all(bucket)?;
+        for (name, folder) in all.iter().flat_map(|it| [(&it.name, SNAPSHOTS), (&it.name, CHANGES)])
+        {
+            bucket.remove_abandoned(&format!("{name}/{folder}"), |it| {
+                parse_file_path(name, folder, it).is_some()
+            });
         }
-        if is_done {
-            break;
+        self.bytes = all.iter().map(Timeline::bytes).sum();
+        self.altered
+            .retain(|path| all.iter().flat_map(|it| &it.snapshots).any(|it| it.path == *path));
+        let Some(own) = all.iter().find(|it| it.name == own && !it.snapshots.is_empty()) else {
+            return Ok(());
+        };
+        let line =
+            Vec::from_iter(all.iter().filter(|it| may_prune(it, own, settings)).chain([own]));
+        let Some(((at, snapshot), remaining)) = self.choose_oldest(&line, settings) else {
+            return Ok(());
+        };
+        let (timeline, kept) = (line[at], &line[at].snapshots[snapshot]);
+        let has_older = snapshot > 0 || line[..at].iter().any(|it| !it.snapshots.is_empty());
+        if has_older && !is_intact(bucket, timeline, kept)? {
+            tracing::error!(archive = %settings.url, path = kept.path, "a snapshot was altered");
+            self.altered.push(kept.path.clone());
+            return Ok(());
         }
-        let (snapshots, changes) = list_before(line[at], snapshot);
-        let freed = snapshots.iter().chain(changes).map(|file| file.bytes);
-        remaining = total - freed.chain(line[..at].iter().map(|it| it.bytes())).sum::<u64>();
-        oldest = Some((at, snapshot));
+        let time_ms = kept.position.time_ms;
+        let has_lost = self.oldest_ms.replace(time_ms).is_some_and(|before| before < time_ms);
+        self.is_shortened =
+            is_within(time_ms, settings.retention) && (self.is_shortened || has_older || has_lost);
+        // The checksum of a missing first snapshot stays for the retention, to name that file.
+        if has_older
+            || !is_within(time_ms, settings.retention)
+            || is_above_limit(self.bytes, &line, settings)
+        {
+            line[..at].iter().try_for_each(|it| delete_timeline(bucket, it))?;
+            delete_before(bucket, timeline, snapshot)?;
+            self.bytes = remaining;
+        }
+        Ok(())
     }
-    let Some((at, snapshot)) = oldest else { return Ok(()) };
-    for timeline in &line[..at] {
-        tracing::info!(archive = %settings.url, timeline = timeline.name, "pruning a timeline");
-        delete(bucket, &timeline.snapshots, &timeline.changes)?;
-        bucket.delete([KEYS, HEAD].map(|file| format!("{}/{file}", timeline.name)).into())?;
+
+    /// Returns the oldest snapshot to keep, and the size of the archive without the older files.
+    fn choose_oldest(
+        &self,
+        line: &[&Timeline],
+        settings: &ArchiveSettings,
+    ) -> Option<(SnapshotNumber, u64)> {
+        let all =
+            (0..line.len()).flat_map(|at| (0..line[at].snapshots.len()).map(move |it| (at, it)));
+        let mut oldest = None;
+        for (at, snapshot) in all {
+            let file = &line[at].snapshots[snapshot];
+            let fits = oldest.is_some_and(|(_, bytes)| !is_above_limit(bytes, line, settings));
+            if fits && is_within(file.position.time_ms, settings.retention) {
+                break;
+            }
+            if !self.altered.contains(&file.path) {
+                let (snapshots, changes) = list_before(line[at], snapshot);
+                let freed = snapshots.iter().chain(changes).map(|file| file.bytes);
+                let freed: u64 = freed.chain(line[..at].iter().map(|it| it.bytes())).sum();
+                oldest = Some(((at, snapshot), self.bytes - freed));
+            }
+        }
+        oldest
     }
-    let (snapshots, changes) = list_before(line[at], snapshot);
-    let needed = count_reaching(bucket, changes, line[at].snapshots[snapshot].position.index)?;
-    delete(bucket, snapshots, &changes[..changes.len() - needed])?;
-    contents.bytes = remaining;
-    Ok(())
+}
+
+/// The limit leaves space for the next snapshot, and for the changes until the next pruning.
+fn is_above_limit(bytes: u64, line: &[&Timeline], settings: &ArchiveSettings) -> bool {
+    let newest = line.last().and_then(|own| own.snapshots.last()).map_or(0, |file| file.bytes);
+    settings.bytes_max.is_some_and(|max| bytes + newest > max - max / 8)
+}
+
+fn is_within(time_ms: i64, period: Duration) -> bool {
+    time_ms > now_ms().saturating_sub(period.as_millis().try_into().unwrap_or(i64::MAX))
+}
+
+/// Returns whether the writer of `own` may delete files of another timeline.
+fn may_prune(other: &Timeline, own: &Timeline, settings: &ArchiveSettings) -> bool {
+    // A restore raises the revision to its time in microseconds.
+    let restored_ms = own.head.first_revision / 1000;
+    let is_just_replaced = (other.head.began_ms..=own.head.began_ms).contains(&restored_ms)
+        && is_within(restored_ms, settings.retention.min(KEPT_AFTER_RESTORE));
+    let is_ahead = other.end.revision > own.head.first_revision
+        && is_within(own.head.began_ms, settings.retention);
+    other.name != own.name
+        && other.head.owner == own.head.owner
+        && other.complete_until_ms() <= own.head.began_ms
+        && !(is_just_replaced || is_ahead)
+}
+
+fn is_intact(bucket: &Bucket, timeline: &Timeline, snapshot: &ArchiveFile) -> Result<bool> {
+    let Some(expected) = timeline.find_checksum(snapshot) else { return Ok(true) };
+    let found = SnapshotChecksum::measure(snapshot.position, &mut std::io::sink(), |output| {
+        Ok(std::io::copy(&mut bucket.download(&snapshot.path, &drop)?, output).map(drop)?)
+    })?;
+    Ok(found == *expected)
+}
+
+fn delete_timeline(bucket: &Bucket, timeline: &Timeline) -> Result<()> {
+    tracing::info!(archive = %bucket.url, timeline = timeline.name, "pruning a timeline");
+    bucket.delete(timeline.checksums.iter().map(|it| it.path(&timeline.name)).collect())?;
+    delete(bucket, &timeline.snapshots, &timeline.changes)?;
+    bucket.delete([KEYS, HEAD].map(|file| format!("{}/{file}", timeline.name)).into())
+}
+
+fn delete_before(bucket: &Bucket, timeline: &Timeline, snapshot: usize) -> Result<()> {
+    let ((snapshots, changes), kept) =
+        (list_before(timeline, snapshot), timeline.snapshots[snapshot].position);
+    let older =
+        timeline.checksums.iter().filter(|it| snapshot_order(it.position) < snapshot_order(kept));
+    bucket.delete(older.map(|it| it.path(&timeline.name)).collect())?;
+    let needed = count_reaching(bucket, changes, kept.index)?;
+    delete(bucket, snapshots, &changes[..changes.len() - needed])
 }
 
 /// Returns the snapshots and the changes that precede the snapshot with this number.

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use proto::archive::Position;
 
-use super::{POLL_INTERVAL, Session, Writer, prune};
+use super::prune::Pruner;
+use super::{POLL_INTERVAL, Session, Writer};
 use crate::error::{ArchiveError, Result};
-use crate::format::{self, SNAPSHOTS};
+use crate::format::{self, SNAPSHOTS, SnapshotChecksum};
 use crate::read::Archive;
 use crate::read::timeline::{Target, Timeline};
 use crate::time::now_ms;
@@ -19,7 +20,8 @@ const LIST_INTERVAL: Duration = Duration::from_secs(60);
 const CHANGES_BYTES_MIN: u64 = 256 << 20;
 /// How long a captured state waits for its changes to be uploaded.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
-const FAILED_REHEARSAL_PAUSE: Duration = Duration::from_secs(3600);
+/// The longest wait for the first rehearsal of a timeline, and after a failed one.
+const UNPROVEN_PAUSE: Duration = Duration::from_secs(3600);
 const ROUNDS_PER_CHECK: u32 = 10;
 
 pub(super) fn run(writer: &Writer) {
@@ -40,6 +42,7 @@ struct Upkeep<'a> {
     last_round: Option<(Instant, u64)>,
     /// The uncompressed bytes that were written before the newest snapshot, or before the session.
     plain_bytes_before: u64,
+    pruner: Pruner,
     checked: Instant,
     checked_all: Option<Instant>,
     has_own_snapshot: bool,
@@ -54,6 +57,7 @@ impl<'a> Upkeep<'a> {
             session,
             last_round: None,
             plain_bytes_before,
+            pruner: Pruner::default(),
             checked: Instant::now(),
             checked_all: None,
             has_own_snapshot: false,
@@ -80,6 +84,10 @@ impl<'a> Upkeep<'a> {
         if self.is_snapshot_due(&Timeline::list(bucket, &self.session.timeline)?) {
             self.take_snapshot()?;
             pruned = self.prune();
+            // The error makes the writer pause, in case the bucket alters every upload.
+            if self.must_replace_snapshot {
+                return Err(ArchiveError::Unavailable("a new snapshot was altered".to_owned()));
+            }
         }
         if self.is_rehearsal_due() {
             self.rehearse()?;
@@ -93,19 +101,33 @@ impl<'a> Upkeep<'a> {
         Ok(())
     }
 
-    fn prune(&self) -> Result<()> {
+    fn prune(&mut self) -> Result<()> {
         let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?);
         let obsolete = std::mem::take(&mut self.writer.state.lock().obsolete);
         bucket.delete(obsolete)?;
-        let before = self.writer.state.lock().contents;
-        let mut contents = before;
-        prune::prune(bucket, &self.session.timeline, settings, &mut contents)?;
-        if contents.is_shortened && !before.is_shortened {
-            let (url, retained_s) = (&settings.url, contents.retained.as_secs());
-            tracing::warn!(archive = %url, retained_s, "the size limit shortens the retention");
+        let Some(Session { timeline, head, .. }) = self.current_session() else { return Ok(()) };
+        // Another limit clears the warning.
+        let limit_mib = settings
+            .bytes_max
+            .and_then(|it| it.div_ceil(1 << 20).try_into().ok())
+            .unwrap_or(u32::MAX);
+        let was_shortened = head.shortened_under_mib == limit_mib;
+        self.pruner.is_shortened = was_shortened;
+        let pruned = self.pruner.prune(bucket, &timeline, settings);
+        let Pruner { bytes, oldest_ms, is_shortened, ref altered } = self.pruner;
+        if is_shortened && !was_shortened {
+            let text = "the size limit or another program has removed points within the retention";
+            tracing::warn!(archive = %settings.url, "{text}");
         }
-        self.writer.state.lock().contents = contents;
-        Ok(())
+        let newest = head.snapshot.map(|it| format::file_path(&timeline, SNAPSHOTS, it));
+        self.must_replace_snapshot |= newest.is_some_and(|path| altered.contains(&path));
+        self.writer.update_head(&self.session, |head| {
+            head.shortened_under_mib = if is_shortened { limit_mib } else { 0 };
+            head.damaged_files = head.damaged_files.max(altered.len() as u32);
+        });
+        let mut state = self.writer.state.lock();
+        (state.archive_bytes, state.retained) = (bytes, oldest_ms.map(age).unwrap_or_default());
+        pruned
     }
 
     fn is_snapshot_due(&self, timeline: &Timeline) -> bool {
@@ -131,12 +153,12 @@ impl<'a> Upkeep<'a> {
         writer.source.snapshot(&|position, write| {
             self.wait_until_archived(position)?;
             let path = format::file_path(&self.session.timeline, SNAPSHOTS, position);
-            writer.bucket()?.upload(&path, |output| writer.data_keys.seal(output, write))?;
-            let listed =
-                writer.bucket()?.list(&format!("{}/{SNAPSHOTS}", self.session.timeline))?;
+            let checksum = writer.bucket()?.upload(&path, |output| {
+                SnapshotChecksum::measure(position, output, |it| writer.data_keys.seal(it, write))
+            })?;
+            writer.bucket()?.put(&checksum.path(&self.session.timeline), Vec::new())?;
             writer.update_head(&self.session, |head| {
                 head.snapshot = Some(position);
-                head.snapshot_bytes = listed.iter().find(|it| it.0 == path).map_or(0, |it| it.1);
                 head.snapshot_keys = writer.settings.public_keys.checksum();
             });
             tracing::info!(archive = %writer.settings.url, path, "archived a snapshot");
@@ -174,12 +196,15 @@ impl<'a> Upkeep<'a> {
     fn check_newest_chain(&mut self) -> Result<()> {
         let mut timeline = Timeline::list(self.writer.bucket()?, &self.session.timeline)?;
         timeline.snapshots.drain(..timeline.snapshots.len().saturating_sub(1));
+        let newest = timeline.snapshots.first().map(|file| file.position);
+        timeline.checksums.retain(|it| Some(it.position) == newest);
         timeline.changes =
             timeline.changes_from(timeline.start().unwrap_or_default().index).to_vec();
         let found = self.open_archive()?.inspect(&timeline, false)?;
         self.must_replace_snapshot =
             found.ranges.last().is_none_or(|it| it.last.index < timeline.end.index);
-        self.checked_all.take_if(|_| self.must_replace_snapshot);
+        self.checked_all
+            .take_if(|_| !found.damage.is_empty() || self.session.head.damaged_files > 0);
         self.checked = Instant::now();
         Ok(())
     }
@@ -198,7 +223,8 @@ impl<'a> Upkeep<'a> {
         if let Some(error) = damage.last() {
             tracing::error!(archive = %settings.url, %error, "the archive is damaged");
         }
-        self.writer.state.lock().contents.damaged_files = damage.len();
+        let count = damage.len().max(self.pruner.altered.len()) as u32;
+        self.writer.update_head(&self.session, |head| head.damaged_files = count);
         self.checked_all = Some(Instant::now());
         Ok(())
     }
@@ -211,7 +237,11 @@ impl<'a> Upkeep<'a> {
     fn is_rehearsal_due(&self) -> bool {
         let Session { timeline, head, .. } = &self.session;
         let last_ms = format::parse_timeline_name(timeline).unwrap_or(0).max(head.rehearsed_ms);
-        let pause_max = if head.rehearsal_failed { FAILED_REHEARSAL_PAUSE } else { Duration::MAX };
+        let pause_max = if head.rehearsal_failed || head.rehearsed_ms == 0 {
+            UNPROVEN_PAUSE
+        } else {
+            Duration::MAX
+        };
         self.writer.settings.rehearsal_interval.is_some_and(|it| age(last_ms) >= it.min(pause_max))
     }
 

@@ -53,10 +53,19 @@ impl OneKeyStore {
         state.0
     }
 
+    /// Raises the revision, as a restore does.
+    pub(crate) fn raise_revision(&self) {
+        self.state.lock().0.revision = now_ms() * 1000;
+        self.put(b"restored");
+    }
+
+    pub(crate) fn spawn(self: &Arc<Self>, settings: ArchiveSettings) -> Archiver {
+        Archiver::start(settings, self.buffer.clone(), self.clone()).expect("threads")
+    }
+
     /// Starts a writer, and waits until the current state can be restored.
     pub(crate) fn start(self: &Arc<Self>, settings: ArchiveSettings) -> Archiver {
-        let archiver =
-            Archiver::start(settings, self.buffer.clone(), self.clone()).expect("threads");
+        let archiver = self.spawn(settings);
         self.wait_for(&archiver);
         archiver
     }

@@ -80,3 +80,34 @@ fn an_overflow_begins_a_new_timeline_and_a_journal_reports_the_gap() {
     );
     assert!(journal.notes[0].contains("one change without an author"));
 }
+
+#[test]
+fn a_trial_that_outlives_the_original_is_not_restored_without_its_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let [original, trial] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+    let archiver = original.start(settings(folder.path()));
+    original.archive(&archiver, b"a");
+    trial.raise_revision();
+    let _trial = trial.start(settings(folder.path()));
+    [b"b", b"c"].iter().for_each(|value| _ = original.archive(&archiver, *value));
+    let mut all = open(folder.path(), PrivateKeys::default()).timelines().unwrap();
+    all[1].head.confirmed_ms = now_ms() + 3_600_000;
+    let error = Timeline::choose_to_restore(&all, None, Target::Latest).unwrap_err();
+    assert!(error.to_string().contains("as in a trial"), "{error}");
+}
+
+#[test]
+fn a_member_without_the_public_key_is_reported_and_writes_nothing_unencrypted() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    let public_keys = PrivateKeys::generate().public();
+    let archiver = model.start(ArchiveSettings { public_keys, ..settings(folder.path()) });
+    wait_until(|| archiver.stop());
+    model.put(b"secret");
+    for (leads, text) in [(false, "another --backup-public-key"), (true, "is encrypted")] {
+        model.leads.store(leads, Ordering::Relaxed);
+        let archiver = model.spawn(settings(folder.path()));
+        wait_until(|| archiver.status().error.is_some_and(|it| it.contains(text)));
+        wait_until(|| archiver.stop());
+    }
+    assert!(list_files(folder.path(), "changes").is_empty());
+}

@@ -53,7 +53,7 @@ fn retention_keeps_a_restorable_chain_and_the_files_of_others() {
     wait_until(|| restore(&archive, None, Target::Revision(2)).contains("before the first point"));
     assert_eq!(restore(&archive, None, Target::Latest), "b");
     assert!(foreign.exists());
-    assert!(!archiver.status().contents.is_shortened);
+    assert!(!archiver.status().is_shortened());
 }
 
 #[test]
@@ -62,15 +62,23 @@ fn the_size_limit_shortens_the_retention() {
     let archiver =
         model.start(ArchiveSettings { bytes_max: Some(limit), ..settings(folder.path()) });
     let archive = open(folder.path(), PrivateKeys::default());
-    assert!(!archiver.status().contents.is_shortened);
+    assert!(!archiver.status().is_shortened());
     for _ in 0..30 {
         model.archive(&archiver, &Vec::from_iter(rand::random_iter::<u8>().take(40_000)));
         wait_until(|| archive.timelines().unwrap()[0].bytes() <= limit);
     }
-    wait_until(|| archiver.status().contents.is_shortened);
+    wait_until(|| archiver.status().is_shortened());
     wait_until(|| {
         archive.fetch(&archive.timelines().unwrap()[0], Target::Revision(30), &|_, _| ()).is_ok()
     });
+    wait_until(|| archiver.stop());
+    for (limit, is_shortened) in [(limit, true), (limit * 10, false)] {
+        let archiver =
+            model.start(ArchiveSettings { bytes_max: Some(limit), ..settings(folder.path()) });
+        wait_until(|| archiver.status().bytes > 0);
+        assert_eq!(archiver.status().is_shortened(), is_shortened);
+        wait_until(|| archiver.stop());
+    }
 }
 
 #[test]
@@ -172,9 +180,64 @@ fn damage_before_the_newest_snapshot_is_reported_until_it_is_repaired() {
     let archiver = model.start(ArchiveSettings { snapshot_interval, ..settings(folder.path()) });
     let [_, last] = [b"a", b"b"].map(|value| model.archive(&archiver, value));
     wait_until(|| archiver.status().head.snapshot.is_some_and(|it| it.index == last.index));
-    let (file, moved) = (list_files(folder.path(), "changes").remove(0), folder.path().join("x"));
-    fs::rename(&file, &moved).unwrap();
-    wait_until(|| archiver.status().contents.damaged_files == 1);
-    fs::rename(&moved, &file).unwrap();
-    wait_until(|| archiver.status().contents.damaged_files == 0);
+    for kind in ["changes", "snapshots"] {
+        let (file, moved) = (list_files(folder.path(), kind).remove(0), folder.path().join("x"));
+        fs::rename(&file, &moved).unwrap();
+        wait_until(|| archiver.status().head.damaged_files == 1);
+        let error =
+            restore(&open(folder.path(), PrivateKeys::default()), None, Target::Revision(1));
+        assert!(kind == "changes" || error.contains("is missing"), "{error}");
+        fs::rename(&moved, &file).unwrap();
+        wait_until(|| archiver.status().head.damaged_files == 0);
+    }
+}
+
+#[test]
+fn pruning_does_not_rely_on_an_altered_snapshot() {
+    let (folder, model, key) =
+        (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER), PrivateKeys::generate());
+    let snapshot_interval = Duration::from_secs(1);
+    let settings =
+        ArchiveSettings { public_keys: key.public(), snapshot_interval, ..settings(folder.path()) };
+    let archiver = model.start(settings.clone());
+    let last = model.archive(&archiver, b"a");
+    wait_until(|| archiver.status().head.snapshot.is_some_and(|it| it.index == last.index));
+    wait_until(|| archiver.stop());
+    let files = list_files(folder.path(), "snapshots");
+    let mut bytes = fs::read(&files[1]).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&files[1], bytes).unwrap();
+    let _archiver = model.start(ArchiveSettings { bytes_max: Some(1), ..settings });
+    wait_until(|| !files[0].exists());
+    assert_eq!(restore(&open(folder.path(), key), None, Target::Latest), "a");
+}
+
+#[test]
+fn the_size_limit_leaves_the_timeline_before_a_restore_for_another_attempt() {
+    let folder = tempfile::tempdir().unwrap();
+    let [original, restored] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+    let archiver = original.start(settings(folder.path()));
+    original.archive(&archiver, b"precious");
+    wait_until(|| archiver.stop());
+    let archive = open(folder.path(), PrivateKeys::default());
+    let old = archive.timelines().unwrap().remove(0);
+    restored.raise_revision();
+    let archiver =
+        restored.start(ArchiveSettings { bytes_max: Some(1), ..settings(folder.path()) });
+    wait_for_pruning(&archive, &restored, &archiver, &old);
+    assert_eq!(restore(&archive, None, Target::Revision(2)), "precious");
+}
+
+#[test]
+fn a_missing_file_of_keys_is_found_without_the_private_key_and_is_written_again() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    let (public_keys, snapshot_interval) =
+        (PrivateKeys::generate().public(), Duration::from_secs(1));
+    let _archiver =
+        model.start(ArchiveSettings { public_keys, snapshot_interval, ..settings(folder.path()) });
+    let archive = open(folder.path(), PrivateKeys::default());
+    wait_until(|| archive.timelines().unwrap()[0].head.snapshot.is_some());
+    let file = folder.path().join(&archive.timelines().unwrap()[0].name).join("keys");
+    fs::remove_file(&file).unwrap();
+    wait_until(|| file.exists());
 }

@@ -88,7 +88,7 @@ impl<'a> ArchiveSample<'a> {
         let (problem, next_step) = if self.is_set("engram_backup_damaged_files") {
             (
                 "has missing or damaged files".to_owned(),
-                "`engram backup list` names them and the intact periods",
+                "`engram backup list --verify` names them and the intact periods",
             )
         } else if self.is_set("engram_backup_lacks_keys") {
             (
@@ -100,8 +100,8 @@ impl<'a> ArchiveSample<'a> {
         {
             (
                 format!(
-                    "reaches back only {:.1} hours, because of its size limit",
-                    retained_s / 3600.0
+                    "reaches back only {:.0} minutes, because of its size limit or deleted files",
+                    (retained_s / 60.0).ceil()
                 ),
                 if is_local {
                     "raise --local-backup-max-bytes, or lower --backup-retention"

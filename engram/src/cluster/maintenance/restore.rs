@@ -97,7 +97,7 @@ impl RestoreCommand {
         let running = list_running(&contacts, present.as_ref().map(|it| &it.state.server), server)?;
 
         let mut plan = describe_plan(&backup, server, is_foreign);
-        plan.extend(describe_other_archive(&staged.state.given, &source)?);
+        plan.extend(describe_backup_url(&staged.state.given)?);
         plan.extend(present.map(|_| format!("Set the present data aside, in {folder}.")));
         if !running.is_empty() {
             plan.push(format!("Stop {}. They can then join again.", join_names(running)));
@@ -146,9 +146,9 @@ fn describe_plan(backup: &Manifest, server: &ServerRecord, is_foreign: bool) -> 
     ]
 }
 
-/// Warns that a cluster from a copy of its archive writes to the original.
-fn describe_other_archive(given: &GivenSettings, source: &str) -> Result<Option<String>> {
-    let url = given.read()?.backup_url.filter(|url| !["", "none", source].contains(&url.as_str()));
+/// Warns that a restored cluster writes to the archive of the original.
+fn describe_backup_url(given: &GivenSettings) -> Result<Option<String>> {
+    let url = given.read()?.backup_url.filter(|url| !["", "none"].contains(&url.as_str()));
     Ok(url.map(|url| format!("Write backups to {url}. For a trial, add --backup-url=none.")))
 }
 

@@ -111,14 +111,17 @@ fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String
 
 fn describe_backup_warning(archiver: &archive::Archiver) -> Option<String> {
     let (status, settings) = (archiver.status(), archiver.settings());
-    let problem = if status.contents.damaged_files > 0 {
-        "has damaged files: `engram backup list` names them"
+    if status.error.is_some() && status.gap <= BACKUP_GAP_MAX {
+        return status.error;
+    }
+    let problem = if status.head.damaged_files > 0 {
+        "has damaged files: `engram backup list --verify` names them"
     } else if status.lacks_keys {
         "lacks the cluster's keys: set --backup-public-key"
-    } else if status.contents.is_shortened && !settings.is_local {
-        "has less than its retention: raise --backup-max-bytes"
+    } else if status.is_shortened() && !settings.is_local {
+        "has less than its retention, because of --backup-max-bytes or deleted files"
     } else {
-        return status.error.filter(|_| status.gap <= BACKUP_GAP_MAX);
+        return None;
     };
     Some(format!("{} {problem}", settings.url))
 }

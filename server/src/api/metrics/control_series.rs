@@ -79,17 +79,17 @@ fn write_backups(member: &Member, page: &mut MetricsPage) {
     gauge("engram_backup_revision", help, |it| it.head.end.map_or(0, |end| end.revision) as f64);
     let help = "1 if this member's last attempt to access the archive failed";
     gauge("engram_backup_failing", help, |it| it.error.is_some().into());
-    gauge("engram_backup_size_bytes", "The size of the archive", |it| it.contents.bytes as f64);
+    gauge("engram_backup_size_bytes", "The size of the archive", |it| it.bytes as f64);
     let help = "The time of the newest snapshot; 0 unless this member writes and knows of one";
     gauge("engram_backup_snapshot_timestamp_seconds", help, |it| {
         it.head.snapshot.map_or(0, |snapshot| snapshot.time_ms) as f64 / 1e3
     });
     let help = "The age of the oldest snapshot; 0 unless this member writes";
-    gauge("engram_backup_retained_seconds", help, |it| it.contents.retained.as_secs_f64());
-    let help = "1 if the size limit has removed points within the retention";
-    gauge("engram_backup_retention_shortened", help, |it| it.contents.is_shortened.into());
+    gauge("engram_backup_retained_seconds", help, |it| it.retained.as_secs_f64());
+    let help = "1 if the size limit or another program has removed points within the retention";
+    gauge("engram_backup_retention_shortened", help, |it| it.is_shortened().into());
     let help = "The number of missing or damaged files at the last check";
-    gauge("engram_backup_damaged_files", help, |it| it.contents.damaged_files as f64);
+    gauge("engram_backup_damaged_files", help, |it| it.head.damaged_files.into());
     let help = "1 if the archive lacks the cluster's keys, because there is no public key";
     gauge("engram_backup_lacks_keys", help, |it| it.lacks_keys.into());
     let help = "The time of the last rehearsal of a restore, or 0";
