@@ -13,6 +13,8 @@ ports=()
 for part in s3 master volume filer; do
   ports+=("-$part.port=$((port + ${#ports[@]}))" "-$part.port.grpc=$((port + ${#ports[@]} + 1))")
 done
+# SeaweedFS would create seven volumes, and hold all writes but the first for 15 s meanwhile.
+export WEED_MASTER_VOLUME_GROWTH_COPY_1=1
 setpriv --pdeathsig KILL "$weed" -logtostderr server -dir=. -ip=127.0.0.1 "${ports[@]}" -master.peers=none -master.telemetry=false \
   -volume.max=100 -filer.localSocket=filer.sock -s3 -s3.localSocket=s3.sock -s3.port.iceberg=0 &>weed.log &
 echo $! >pid
@@ -22,7 +24,7 @@ put() {
     -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' -H 'content-type: text/plain' --data-binary "$2" "http://127.0.0.1:$port/$1"
 }
 
-until put backups '' || true; put backups/ready yes; do
+until put backups '' || true; put backups/ready no && put backups/ready yes; do
   kill -0 $!
   sleep 0.2
 done
