@@ -170,7 +170,7 @@ impl PastClient {
         }
         ensure!(
             result.count("failed") == 0,
-            "some objects cannot be restored; it is safe to repeat the command"
+            "some objects cannot be restored: fix the cause, and repeat the command"
         );
         Ok(())
     }

@@ -164,7 +164,7 @@ async fn the_preview_runs_admission_and_a_quota_limits_the_new_pods() {
     let preview = shell.ok("past undelete ns shop --dry-run").await;
     assert_lines(
         &preview,
-        &["resourcequotas/limit", "deployments", "pods/host*MAY FAIL*violates PodSecurity"],
+        &["pods/host*MAY FAIL*violates PodSecurity", "resourcequotas/limit", "deployments"],
     );
     assert_eq!(preview.matches("MAY FAIL").count(), 1, "{preview}");
     assert!(!kubectl.ok("get namespaces").await.contains("shop"));

@@ -57,9 +57,9 @@ async fn a_partitioned_or_paused_rollout_keeps_its_images() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
-async fn a_stateful_set_waits_for_a_claim_that_is_terminating_or_rejected() {
+async fn a_stateful_set_waits_for_a_claim_that_is_terminating_unreadable_or_rejected() {
     let shell = Shell::new();
-    let (_dev, kubectl) = shell.dev().await;
+    let (dev, kubectl) = shell.dev().await;
     create_volume(&kubectl).await;
     let fields = format!(
         "persistentVolumeClaimRetentionPolicy: {{whenDeleted: Delete, whenScaled: Delete}},
@@ -72,6 +72,13 @@ async fn a_stateful_set_waits_for_a_claim_that_is_terminating_or_rejected() {
     kubectl.until("get pvc", "Terminating").await;
     shell.fails(undelete, "data-db-0 is still being deleted").await;
     kubectl.ok(release).await;
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: sets},
+        rules: [{apiGroups: [past.engram.dev, apps], resources: ['*'], verbs: ['*']}]}";
+    apply(&kubectl, role).await;
+    kubectl.ok("create rolebinding sets --role=sets --serviceaccount=default:default").await;
+    let token = format!("{{token: {}}}", kubectl.ok("create token default").await.trim());
+    kubectl.as_user(dev.port + 300, "ann", &token).until("auth can-i get sts", "yes").await;
+    shell.fails(&format!("{undelete} --kubeconfig=dev/ann"), "a dependent that you may not").await;
     kubectl.ok("create quota none --hard=persistentvolumeclaims=0").await;
     kubectl.until("get quota", "0/0").await;
     shell.fails(undelete, "data-db-0, which must exist first").await;
@@ -149,4 +156,23 @@ async fn objects_come_back_that_were_taken_along_without_an_owner_reference() {
         assert_eq!(kubectl.ok(read).await, before);
     }
     assert_lines(&kubectl.ok("get namespace t -o yaml").await, &[&uid]);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_rejected_deployment_starts_no_pods() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    for line in [
+        "create namespace shop",
+        "create deployment a --image=web",
+        "create deployment b --image=web",
+        "rollout status deployment",
+        "create quota limit --hard=count/deployments.apps=1",
+        "delete namespace shop",
+    ] {
+        kubectl.ok(&format!("-n shop {line}")).await;
+    }
+    shell.fails("past undelete ns shop --yes", "exceeded quota").await;
+    assert_eq!(kubectl.ok("-n shop get replicasets -o name").await.lines().count(), 1);
 }

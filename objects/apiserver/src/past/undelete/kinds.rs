@@ -7,9 +7,8 @@ use schema::Value;
 
 use super::super::keys::ObjectKey;
 
-/// The resources that others need, in the order of their creation. A quota follows the objects
-/// with data, which it must not reject, and precedes all objects that create pods.
-const FIRST: [&str; 15] = [
+/// The resources that others need, in the order of their creation.
+const FIRST: [&str; 11] = [
     "namespaces",
     "customresourcedefinitions",
     "serviceaccounts",
@@ -21,10 +20,18 @@ const FIRST: [&str; 15] = [
     "roles",
     "rolebindings",
     "services",
+];
+/// A quota follows the objects that it need not reject, and precedes those that create pods.
+const LAST: [&str; 9] = [
+    "pods",
     "resourcequotas",
-    "jobs",
-    "controllerrevisions",
+    "statefulsets",
+    "daemonsets",
+    "deployments",
     "replicasets",
+    "replicationcontrollers",
+    "cronjobs",
+    "jobs",
 ];
 /// A claim with these annotations counts as bound.
 const BINDING_ANNOTATIONS: [&str; 3] =
@@ -32,7 +39,8 @@ const BINDING_ANNOTATIONS: [&str; 3] =
 
 /// Returns the place of an object among those whose owners exist.
 pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
-    FIRST.iter().position(|plural| key.is(plural)).unwrap_or(FIRST.len())
+    let find = |plurals: &[&str]| plurals.iter().position(|plural| key.is(plural));
+    find(&FIRST).unwrap_or(FIRST.len() + find(&LAST).map_or(0, |at| at + 1))
 }
 
 /// Returns whether an object is created before its owners, and gets its references to them
@@ -40,7 +48,7 @@ pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
 /// password, a second run or the wrong step of a rollout.
 pub(super) fn precedes_owners(key: &ObjectKey<'_>, value: &Value) -> bool {
     let owners = items(value, "metadata.ownerReferences");
-    (holds_data(key) || is_revision(key) || is_container(key) || key.is("jobs"))
+    (holds_data(key) || runs_for_owner(key) || is_container(key))
         && !owners.is_empty()
         && owners.iter().all(|owner| owner["kind"] != "Pod")
 }
@@ -50,9 +58,10 @@ pub(super) fn holds_data(key: &ObjectKey<'_>) -> bool {
     key.is("persistentvolumeclaims") || key.is("secrets")
 }
 
-/// Returns whether an object is a step of a rollout, which must not come back without its owner.
-pub(super) fn is_revision(key: &ObjectKey<'_>) -> bool {
-    key.is("replicasets") || key.is("controllerrevisions")
+/// Returns whether an object is a run of its owner, or a step of its rollout. It comes back just
+/// before that owner, and only if the owner passes a dry run.
+pub(super) fn runs_for_owner(key: &ObjectKey<'_>) -> bool {
+    key.is("replicasets") || key.is("controllerrevisions") || key.is("jobs")
 }
 
 pub(super) fn is_container(key: &ObjectKey<'_>) -> bool {

@@ -45,12 +45,14 @@ impl PastReader<'_> {
         let journal = self.scan_when_finished(&deletion).await?;
         let named = request.object.named_key(&self.layout);
         let candidates = self.list_deleted(&journal, &deletion).await?;
-        let mut undeletion = Undeletion::new(self, &deletion.key, &candidates, request.dry_run);
+        let mut undeletion =
+            Undeletion::new(self, &journal, &deletion.key, &candidates, request.dry_run);
         let (mut results, mut notes, mut is_partial) = (Vec::new(), journal.notes.clone(), false);
         for candidate in &candidates {
             let key = candidate.key;
             if self.check_shown(&key, named.as_deref()).await.is_err() {
                 is_partial = true;
+                undeletion.leave_out(candidate).await?;
                 continue;
             }
             let restored = async {

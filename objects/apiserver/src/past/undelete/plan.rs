@@ -126,14 +126,18 @@ impl PastReader<'_> {
                 return Ok(journal);
             };
             if began.elapsed() > DEPENDENTS_TIMEOUT {
-                let name = match self.check_shown(key, None).await {
-                    Ok(()) => format!("{}/{}", key.resource(), key.name),
-                    Err(_) => "a dependent".to_owned(),
-                };
+                let name = self.name_dependent(key).await;
                 let text = format!("{name} is still being deleted: try again when it is gone");
                 return Err(Status::plain(409, Reason::Conflict, text));
             }
             tokio::time::sleep(Duration::from_millis(QUIET_MS)).await;
+        }
+    }
+
+    pub(super) async fn name_dependent(&self, key: &ObjectKey<'_>) -> String {
+        match self.check_shown(key, None).await {
+            Ok(()) => format!("{}/{}", key.resource(), key.name),
+            Err(_) => "a dependent that you may not read".to_owned(),
         }
     }
 
@@ -263,12 +267,19 @@ fn order_with_dependents<'a, 'k>(
         }
     }
     let rank = |at: usize, owners: i32| {
-        (owners > 0 && !all[at].precedes_owners, kinds::rank(&all[at].key), at)
+        let Candidate { key, precedes_owners, .. } = &all[at];
+        (owners > 0 && (!precedes_owners || kinds::runs_for_owner(key)), kinds::rank(key), at)
     };
     let mut queue = BTreeSet::from_iter(waiting.iter().map(|(at, owners)| rank(*at, *owners)));
-    let mut order = Vec::new();
+    let (mut order, mut listed) = (Vec::new(), BTreeSet::new());
     while let Some((.., owner)) = queue.pop_first() {
-        order.push(&all[owner]);
+        let owned = dependents.get(&*all[owner].identities[0]).into_iter().flatten().copied();
+        let runs = owned.filter(|at| {
+            kinds::runs_for_owner(&all[*at].key)
+                && all[*at].precedes_owners
+                && !kinds::is_container(&all[owner].key)
+        });
+        order.extend(runs.chain([owner]).filter(|at| listed.insert(*at)).map(|at| &all[at]));
         for at in dependents_of(owner) {
             let owners = waiting.entry(at).or_default();
             if queue.remove(&rank(at, *owners)) {

@@ -1,13 +1,14 @@
 //! Creates the objects of one undeletion, or tries them in a dry run.
 
+mod checks;
+
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api_base::access::action::ActedOn;
 use api_base::status::{Reason, Status};
-use api_base::tables::read::{items, text};
-use archive::format_time;
+use api_base::tables::read::text;
+use archive::{Journal, format_time};
 use registry::{
     CreateOptions, Input, PatchKind, PatchOptions, RequestContext, ServedResource, Target, object,
 };
@@ -41,10 +42,11 @@ impl From<Status> for Obstacle {
 
 pub(super) struct Undeletion<'a> {
     reader: &'a PastReader<'a>,
+    journal: &'a Journal,
     /// The key of the object that the user has named.
     named: &'a str,
-    /// The keys of all objects to restore, by their UIDs.
-    planned: HashMap<&'a str, &'a str>,
+    /// All objects to restore, by their UIDs.
+    planned: HashMap<&'a str, &'a Candidate<'a>>,
     /// The claims and Secrets that could not be restored.
     failed: Vec<&'a Candidate<'a>>,
     dry_run: bool,
@@ -62,15 +64,17 @@ pub(super) struct Undeletion<'a> {
 impl<'a> Undeletion<'a> {
     pub(super) fn new(
         reader: &'a PastReader<'a>,
+        journal: &'a Journal,
         named: &'a str,
         all: &'a [Candidate<'a>],
         dry_run: bool,
     ) -> Self {
         let (failed, assumed, restored, containers, unowned) = Default::default();
         let (planned, began) =
-            (all.iter().map(|it| (&*it.identities[0], it.key.key)).collect(), Instant::now());
+            (all.iter().map(|it| (&*it.identities[0], it)).collect(), Instant::now());
         Self {
             reader,
+            journal,
             named,
             planned,
             failed,
@@ -122,81 +126,16 @@ impl<'a> Undeletion<'a> {
         }
     }
 
+    /// Records an object that the user may not read.
+    pub(super) async fn leave_out(&mut self, candidate: &'a Candidate<'a>) -> Result<(), Status> {
+        if kinds::holds_data(&candidate.key) && !self.exists(candidate.key.key).await? {
+            self.failed.push(candidate);
+        }
+        Ok(())
+    }
+
     fn attach_later(&mut self, key: &ObjectKey<'a>, uid: &str, owners: &Value) {
         self.unowned.push((*key, json!({"metadata": {"uid": uid, "ownerReferences": owners}})));
-    }
-
-    /// Checks that one of an object's owners exists, or is about to be restored.
-    async fn check_owners_return(
-        &self,
-        key: &ObjectKey<'_>,
-        value: &Value,
-    ) -> Result<(), Obstacle> {
-        for owner in items(value, "metadata.ownerReferences") {
-            let uid = text(owner, "uid");
-            let is_held = self.failed.iter().any(|it| it.owners.iter().any(|it| it == uid));
-            if let Some(planned) = self.planned.get(uid).filter(|_| !is_held)
-                && !self.exists(planned).await?
-            {
-                return Ok(());
-            }
-        }
-        self.check_namespace_and_owners(key, value).await
-    }
-
-    async fn exists(&self, key: &str) -> Result<bool, Status> {
-        Ok(self
-            .reader
-            .registry
-            .storage()
-            .get(key)
-            .await
-            .map_err(Status::unavailable)?
-            .stored
-            .is_some())
-    }
-
-    /// Checks that an object may be created now. If it has to be created without its owner
-    /// references, they are removed and returned.
-    async fn check_creation(
-        &self,
-        key: &ObjectKey<'_>,
-        value: &mut Value,
-    ) -> Result<Option<Value>, Obstacle> {
-        if self.exists(key.key).await? {
-            return Err(Obstacle::Exists);
-        }
-        let is_needed = |it: &&&Candidate<'_>| {
-            it.owners.iter().any(|uid| uid == object::text(value, "uid"))
-                || kinds::creates_claim(key, value, &it.key)
-        };
-        if let Some(Candidate { key, .. }) = self.failed.iter().find(is_needed) {
-            let (resource, name) = (key.resource(), key.name);
-            return Err(Obstacle::Skipped(format!(
-                "it would replace {resource}/{name}, which must exist first"
-            )));
-        }
-        let is_orphan = match kinds::is_revision(key) {
-            true => self.check_owners_return(key, value).await.map(|()| false)?,
-            false => {
-                key.key == self.named
-                    && matches!(
-                        self.check_namespace_and_owners(key, value).await,
-                        Err(Obstacle::Skipped(_))
-                    )
-            }
-        };
-        let is_detached = is_orphan || kinds::precedes_owners(key, value);
-        let owners = is_detached.then(|| object::metadata_mut(value).remove("ownerReferences"));
-        self.check_namespace_and_owners(key, value).await?;
-        let all = ActedOn { namespace: key.namespace, name: "", ..key.acted_on() };
-        match require(&self.reader.context, "create", all).await {
-            // The default roles `admin` and `edit` lack this right.
-            Err(_) if key.is("controllerrevisions") => Err(Obstacle::Skipped(
-                "you may not create it, so ALL pods get the newest template".to_owned(),
-            )),
-            allowed => Ok(allowed.map(|()| owners.flatten())?),
-        }
     }
 
     /// Completes the objects that precede their owners, and returns a note for each that stays
@@ -244,12 +183,16 @@ impl<'a> Undeletion<'a> {
         key: &ObjectKey<'a>,
         mut value: Value,
     ) -> Result<String, Obstacle> {
+        let is_named_job = key.is("jobs") && key.key == self.named;
+        if kinds::runs_for_owner(key) && !is_named_job && !self.exists(key.key).await? {
+            self.check_owners_return(key, &value).await?;
+        }
         let owners = self.check_creation(key, &mut value).await?;
-        let resource = self.find_resource(key, &mut value).await?;
+        let target = self.find_target(key, &mut value).await;
+        // The other objects of a definition that is not served do not wait for it again.
+        let target = target.inspect_err(|_| _ = self.containers.remove(&key.resource()))?;
         let mut notes = vec![kinds::prepare(self.reader.registry, key, &mut value).await?];
-        if let Some(resource) = resource {
-            let namespace = key.namespace.to_owned();
-            let target = Target { resource, namespace, name: String::new(), subresource: None };
+        if let Some(target) = target {
             let created = self.create_or_reallocate(key, &target, &mut value, &mut notes);
             let doubt = match self.dry_run {
                 true => self.preview(created).await?,
@@ -318,23 +261,23 @@ impl<'a> Undeletion<'a> {
         value: &mut Value,
         notes: &mut Vec<String>,
     ) -> Result<(), Status> {
-        while let Err(status) = self.create(target, value).await {
+        while let Err(status) = self.create(target, value, self.dry_run).await {
             notes.push(kinds::give_up_allocation(key, value, &status).ok_or(status)?.to_owned());
         }
         Ok(())
     }
 
-    async fn create(&self, target: &Target, value: &Value) -> Result<(), Status> {
+    async fn create(&self, target: &Target, value: &Value, dry_run: bool) -> Result<(), Status> {
         let undeleted = (!object::text(value, "uid").is_empty()).then(|| Arc::new(value.clone()));
         let context = RequestContext {
             undeleted,
             assumed: Some(Arc::clone(&self.assumed)),
-            options: Arc::new(if self.dry_run { json!({"dryRun": ["All"]}) } else { json!({}) }),
+            options: Arc::new(if dry_run { json!({"dryRun": ["All"]}) } else { json!({}) }),
             ..self.reader.context.clone()
         };
         let mut input = Input { value: value.clone(), ..Input::default() };
         object::metadata_mut(&mut input.value).remove("resourceVersion");
-        let options = CreateOptions { dry_run: self.dry_run, ..CreateOptions::default() };
+        let options = CreateOptions { dry_run, ..CreateOptions::default() };
         self.reader.registry.create(&context, target, input, &options).await.map(drop)
     }
 
@@ -348,11 +291,11 @@ impl<'a> Undeletion<'a> {
 
     /// Finds a served version, and converts the object to it if that is not its own. Returns `None`
     /// in a preview if the resource is only served after the undeletion.
-    async fn find_resource(
-        &mut self,
+    async fn find_target(
+        &self,
         key: &ObjectKey<'_>,
         value: &mut Value,
-    ) -> Result<Option<Arc<ServedResource>>, Status> {
+    ) -> Result<Option<Target>, Status> {
         let version = text(value, "apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
         let (name, deadline) = (key.resource(), Instant::now() + CONTROLLER_TIMEOUT);
         loop {
@@ -366,55 +309,23 @@ impl<'a> Undeletion<'a> {
                             ))
                         })?;
                 }
-                return Ok(Some(resource));
+                let namespace = key.namespace.to_owned();
+                return Ok(Some(Target {
+                    resource,
+                    namespace,
+                    name: String::new(),
+                    subresource: None,
+                }));
             }
             let is_coming = self.containers.contains(&name);
             if is_coming && self.dry_run {
                 return Ok(None);
             }
             if !is_coming || Instant::now() > deadline {
-                self.containers.remove(&name);
                 let text = format!("{name} is not served: undelete its definition first");
                 return Err(Status::bad_request(text));
             }
             sleep(POLL_INTERVAL).await;
         }
-    }
-
-    async fn check_namespace_and_owners(
-        &self,
-        key: &ObjectKey<'_>,
-        value: &Value,
-    ) -> Result<(), Obstacle> {
-        let (registry, namespace) = (self.reader.registry, key.namespace);
-        if !namespace.is_empty()
-            && !self.containers.contains(namespace)
-            && registry.get_referenced(("", "v1", "namespaces"), "", namespace).await?.is_none()
-        {
-            return Err(Status::bad_request(format!(
-                "its namespace is gone: undelete namespace/{namespace}"
-            ))
-            .into());
-        }
-        let (catalogue, mut result) = (registry.catalogue(), Ok(()));
-        for owner in items(value, "metadata.ownerReferences") {
-            let (kind, name, uid) = (text(owner, "kind"), text(owner, "name"), text(owner, "uid"));
-            let group = text(owner, "apiVersion").rsplit_once('/').map_or("", |it| it.0);
-            let live = match catalogue
-                .resources()
-                .iter()
-                .find(|it| it.kind() == kind && it.group() == group)
-            {
-                _ if self.restored.contains(uid) => return Ok(()),
-                Some(resource) => registry.get_latest(resource, namespace, name).await?,
-                None => None,
-            };
-            if live.is_some_and(|it| object::text(&it.value, "uid") == uid) {
-                return Ok(());
-            }
-            result =
-                Err(Obstacle::Skipped(format!("its owner {kind}/{name} is gone, or was replaced")));
-        }
-        result
     }
 }

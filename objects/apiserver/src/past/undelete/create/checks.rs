@@ -1,0 +1,131 @@
+//! Decides whether an object may be created again, given its namespace, its owners and the user.
+
+use api_base::access::action::ActedOn;
+use api_base::status::Status;
+use api_base::tables::read::{items, text};
+use registry::object;
+use schema::Value;
+
+use super::super::kinds;
+use super::super::plan::Candidate;
+use super::{Obstacle, Undeletion};
+use crate::past::keys::ObjectKey;
+use crate::past::require;
+
+impl Undeletion<'_> {
+    /// Checks that one of an object's owners exists, or is about to be restored.
+    pub(super) async fn check_owners_return(
+        &self,
+        key: &ObjectKey<'_>,
+        value: &Value,
+    ) -> Result<(), Obstacle> {
+        for owner in items(value, "metadata.ownerReferences") {
+            if let Some(planned) = self.planned.get(text(owner, "uid"))
+                && self.try_owner(planned).await.is_ok()
+            {
+                return Ok(());
+            }
+        }
+        self.check_namespace_and_owners(key, value).await
+    }
+
+    async fn try_owner(
+        &self,
+        Candidate { key, version, .. }: &Candidate<'_>,
+    ) -> Result<(), Obstacle> {
+        self.reader.check_shown(key, Some(self.named)).await?;
+        let mut value = self.reader.decode(self.journal, key, version).await?;
+        self.check_creation(key, &mut value).await?;
+        let Some(target) = self.find_target(key, &mut value).await? else { return Ok(()) };
+        kinds::prepare(self.reader.registry, key, &mut value).await?;
+        let tried = self.create(&target, &value, true);
+        Ok(if self.dry_run { self.preview(tried).await.map(drop) } else { tried.await }?)
+    }
+
+    pub(super) async fn exists(&self, key: &str) -> Result<bool, Status> {
+        Ok(self
+            .reader
+            .registry
+            .storage()
+            .get(key)
+            .await
+            .map_err(Status::unavailable)?
+            .stored
+            .is_some())
+    }
+
+    /// Checks that an object may be created now. If it has to be created without its owner
+    /// references, they are removed and returned.
+    pub(super) async fn check_creation(
+        &self,
+        key: &ObjectKey<'_>,
+        value: &mut Value,
+    ) -> Result<Option<Value>, Obstacle> {
+        if self.exists(key.key).await? {
+            return Err(Obstacle::Exists);
+        }
+        let is_needed = |it: &&&Candidate<'_>| {
+            it.owners.iter().any(|uid| uid == object::text(value, "uid"))
+                || kinds::creates_claim(key, value, &it.key)
+        };
+        if let Some(Candidate { key, .. }) = self.failed.iter().find(is_needed) {
+            let name = self.reader.name_dependent(key).await;
+            return Err(Obstacle::Skipped(format!(
+                "it would replace {name}, which must exist first"
+            )));
+        }
+        let is_orphan = key.key == self.named
+            && matches!(
+                self.check_namespace_and_owners(key, value).await,
+                Err(Obstacle::Skipped(_))
+            );
+        let is_detached = is_orphan || kinds::precedes_owners(key, value);
+        let owners = is_detached.then(|| object::metadata_mut(value).remove("ownerReferences"));
+        self.check_namespace_and_owners(key, value).await?;
+        let all = ActedOn { namespace: key.namespace, name: "", ..key.acted_on() };
+        match require(&self.reader.context, "create", all).await {
+            // The default roles `admin` and `edit` lack this right.
+            Err(_) if key.is("controllerrevisions") => Err(Obstacle::Skipped(
+                "you may not create it, so ALL pods get the newest template".to_owned(),
+            )),
+            allowed => Ok(allowed.map(|()| owners.flatten())?),
+        }
+    }
+
+    pub(super) async fn check_namespace_and_owners(
+        &self,
+        key: &ObjectKey<'_>,
+        value: &Value,
+    ) -> Result<(), Obstacle> {
+        let (registry, namespace) = (self.reader.registry, key.namespace);
+        if !namespace.is_empty()
+            && !self.containers.contains(namespace)
+            && registry.get_referenced(("", "v1", "namespaces"), "", namespace).await?.is_none()
+        {
+            return Err(Status::bad_request(format!(
+                "its namespace is gone: undelete namespace/{namespace}"
+            ))
+            .into());
+        }
+        let (catalogue, mut result) = (registry.catalogue(), Ok(()));
+        for owner in items(value, "metadata.ownerReferences") {
+            let (kind, name, uid) = (text(owner, "kind"), text(owner, "name"), text(owner, "uid"));
+            let group = text(owner, "apiVersion").rsplit_once('/').map_or("", |it| it.0);
+            let live = match catalogue
+                .resources()
+                .iter()
+                .find(|it| it.kind() == kind && it.group() == group)
+            {
+                _ if self.restored.contains(uid) => return Ok(()),
+                Some(resource) => registry.get_latest(resource, namespace, name).await?,
+                None => None,
+            };
+            if live.is_some_and(|it| object::text(&it.value, "uid") == uid) {
+                return Ok(());
+            }
+            result =
+                Err(Obstacle::Skipped(format!("its owner {kind}/{name} is gone, or was replaced")));
+        }
+        result
+    }
+}
