@@ -174,9 +174,12 @@ impl Timeline {
 
     /// Returns whether both timelines were written at the same time, and so by two clusters.
     fn overlaps(&self, other: &Self) -> bool {
+        let began_ms = |it: &Self| {
+            it.start()
+                .map(|start| if it.head.began_ms > 0 { it.head.began_ms } else { start.time_ms })
+        };
         [(self, other), (other, self)].iter().all(|(one, other)| {
-            one.name != other.name
-                && other.start().is_some_and(|it| it.time_ms < one.complete_until_ms())
+            one.name != other.name && began_ms(other).is_some_and(|it| it < one.complete_until_ms())
         })
     }
 

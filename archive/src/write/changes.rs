@@ -125,7 +125,8 @@ impl Uploader<'_> {
     fn begin_session(&mut self) -> Result<()> {
         let Writer { buffer, source, settings, .. } = self.writer;
         let mut all = Timeline::list_all(self.writer.bucket()?)?;
-        let is_encrypted = all.last().is_some_and(|it| it.head.snapshot_keys != 0);
+        let newest = all.iter().rfind(|it| it.head.snapshot.is_some());
+        let is_encrypted = newest.is_some_and(|it| it.head.snapshot_keys != 0);
         if is_encrypted && !settings.is_local && settings.public_keys.is_empty() {
             let text =
                 "the archive is encrypted: give --backup-public-key, or another --backup-url";

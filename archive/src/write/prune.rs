@@ -63,7 +63,13 @@ impl Pruner {
         };
         let (timeline, kept) = (line[at], &line[at].snapshots[snapshot]);
         let has_older = snapshot > 0 || line[..at].iter().any(|it| !it.snapshots.is_empty());
-        if has_older && !is_intact(bucket, timeline, kept)? {
+        // A bucket may have moved an old snapshot to a storage class that cannot be read at once.
+        let check_newest = |error| {
+            is_intact(bucket, own, &own.snapshots[own.snapshots.len() - 1])?
+                .then_some(true)
+                .ok_or(error)
+        };
+        if has_older && !is_intact(bucket, timeline, kept).or_else(check_newest)? {
             tracing::error!(archive = %settings.url, path = kept.path, "a snapshot was altered");
             self.altered.push(kept.path.clone());
             return Ok(());
@@ -75,16 +81,16 @@ impl Pruner {
         // The checksum of a missing first snapshot stays for the retention, to name that file.
         if has_older
             || !is_within(time_ms, settings.retention)
-            || is_above_limit(self.bytes, &line, settings)
+            || is_above_limit(count_bytes(&line), &line, settings)
         {
             line[..at].iter().try_for_each(|it| delete_timeline(bucket, it))?;
             delete_before(bucket, timeline, snapshot)?;
-            self.bytes = remaining;
+            self.bytes -= count_bytes(&line) - remaining;
         }
         Ok(())
     }
 
-    /// Returns the oldest snapshot to keep, and the size of the archive without the older files.
+    /// Returns the oldest snapshot to keep, and the size of the timelines without the older files.
     fn choose_oldest(
         &self,
         line: &[&Timeline],
@@ -102,12 +108,15 @@ impl Pruner {
             if !self.altered.contains(&file.path) {
                 let (snapshots, changes) = list_before(line[at], snapshot);
                 let freed = snapshots.iter().chain(changes).map(|file| file.bytes);
-                let freed: u64 = freed.chain(line[..at].iter().map(|it| it.bytes())).sum();
-                oldest = Some(((at, snapshot), self.bytes - freed));
+                oldest = Some(((at, snapshot), count_bytes(&line[at..]) - freed.sum::<u64>()));
             }
         }
         oldest
     }
+}
+
+fn count_bytes(timelines: &[&Timeline]) -> u64 {
+    timelines.iter().map(|it| it.bytes()).sum()
 }
 
 /// The limit leaves space for the next snapshot, and for the changes until the next pruning.

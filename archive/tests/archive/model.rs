@@ -169,3 +169,19 @@ pub(crate) fn wait_until(mut check: impl FnMut() -> bool) {
         std::thread::park_timeout(Duration::from_millis(10));
     }
 }
+
+/// Writes until the current revision has been pruned from the timeline that is not `other`.
+pub(crate) fn wait_for_pruning(
+    archive: &Archive,
+    store: &OneKeyStore,
+    archiver: &Archiver,
+    other: &Timeline,
+) {
+    let target = Target::Revision(store.archive(archiver, b"old").revision);
+    let own = archive.timelines().expect("a list").into_iter().find(|it| it.name != other.name);
+    let own = own.expect("a second timeline");
+    wait_until(|| {
+        store.archive(archiver, b"new");
+        restore(archive, Some(&own.name), target).contains("before the first point")
+    });
+}

@@ -88,9 +88,12 @@ fn a_trial_that_outlives_the_original_is_not_restored_without_its_name() {
     let archiver = original.start(settings(folder.path()));
     original.archive(&archiver, b"a");
     trial.raise_revision();
-    let _trial = trial.start(settings(folder.path()));
+    let trials = trial.start(ArchiveSettings { bytes_max: Some(1), ..settings(folder.path()) });
     [b"b", b"c"].iter().for_each(|value| _ = original.archive(&archiver, *value));
-    let mut all = open(folder.path(), PrivateKeys::default()).timelines().unwrap();
+    wait_until(|| archiver.stop());
+    let archive = open(folder.path(), PrivateKeys::default());
+    wait_for_pruning(&archive, &trial, &trials, &archive.timelines().unwrap()[0]);
+    let mut all = archive.timelines().unwrap();
     all[1].head.confirmed_ms = now_ms() + 3_600_000;
     let error = Timeline::choose_to_restore(&all, None, Target::Latest).unwrap_err();
     assert!(error.to_string().contains("as in a trial"), "{error}");

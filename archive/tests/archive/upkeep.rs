@@ -131,17 +131,6 @@ fn pruning_leaves_a_timeline_that_ran_at_the_same_time() {
     assert_eq!(restore(&archive, Some(&timeline.name), Target::Latest), "precious");
 }
 
-/// Writes until the current revision has been pruned from the timeline that is not `other`.
-fn wait_for_pruning(archive: &Archive, store: &OneKeyStore, archiver: &Archiver, other: &Timeline) {
-    let target = Target::Revision(store.archive(archiver, b"old").revision);
-    let own = archive.timelines().expect("a list").into_iter().find(|it| it.name != other.name);
-    let own = own.expect("a second timeline");
-    wait_until(|| {
-        store.archive(archiver, b"new");
-        restore(archive, Some(&own.name), target).contains("before the first point")
-    });
-}
-
 #[test]
 fn a_new_public_key_alone_restores_the_latest_state() {
     let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));

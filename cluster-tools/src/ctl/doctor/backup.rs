@@ -75,7 +75,10 @@ impl<'a> ArchiveSample<'a> {
         } else if gap_s > GAP_WARNING_S {
             Finding::warning(CHECK, gap)
         } else if self.is_set("engram_backup_failing") {
-            Finding::warning(CHECK, format!("{name} cannot update the {kind} archive"))
+            let follows =
+                kind == "shared" && !self.is_set("engram_backup_revision") && gap_s == 0.0;
+            let cause = if follows { ", or has other settings than the leader" } else { "" };
+            Finding::warning(CHECK, format!("{name} cannot update the {kind} archive{cause}"))
         } else {
             return Finding::ok(CHECK, name);
         };
