@@ -72,13 +72,21 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.instance }} cannot keep its {{ $labels.archive }} archive current"}
-  - alert: EngramBackupIncomplete
-    expr: >-
-      engram_backup_damaged_files{job=~"engram.*"} > 0 or engram_backup_lacks_keys{job=~"engram.*"} == 1
-      or engram_backup_retention_shortened{job=~"engram.*",archive="shared"} == 1
+  - alert: EngramBackupDamaged
+    expr: engram_backup_damaged_files{job=~"engram.*"} > 0
     for: 5m
     labels: {severity: warning}
-    annotations: {summary: "The {{ $labels.archive }} archive of {{ $labels.instance }} cannot restore all that it should"}
+    annotations: {summary: "The {{ $labels.archive }} archive of {{ $labels.instance }} has missing or damaged files"}
+  - alert: EngramBackupLacksKeys
+    expr: engram_backup_lacks_keys{job=~"engram.*"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The archive of {{ $labels.instance }} lacks the cluster's keys"}
+  - alert: EngramBackupRetentionShortened
+    expr: engram_backup_retention_shortened{job=~"engram.*",archive="shared"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The archive of {{ $labels.instance }} does not reach back as far as its retention"}
   - alert: EngramBackupRehearsalFailed
     expr: engram_backup_rehearsal_failed{job=~"engram.*"} == 1
     for: 0m
