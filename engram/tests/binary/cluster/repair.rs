@@ -1,6 +1,7 @@
 //! Tests that servers repair their store members by themselves.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use super::rig::{TestServer, start_cluster, wait_until};
@@ -28,10 +29,16 @@ fn find_files(folder: &Path, extension: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-fn damage_state(server: &TestServer) {
-    for table in find_files(&server.folder().join("store/member/state"), "sst") {
-        let length = table.metadata().expect("a file").len();
-        fs::write(table, vec![7; length as usize]).expect("written");
+/// Leaves out the tables that a running server has deleted or moved since they were listed.
+fn open_tables(server: &TestServer) -> Vec<File> {
+    let paths = find_files(&server.folder().join("store/member/state"), "sst");
+    paths.iter().filter_map(|path| File::options().write(true).open(path).ok()).collect()
+}
+
+fn damage(tables: Vec<File>) {
+    for mut table in tables {
+        let length = table.metadata().expect("an open file").len();
+        table.write_all(&vec![7; length as usize]).expect("written");
     }
 }
 
@@ -53,14 +60,14 @@ async fn start_with_data() -> [TestServer; 3] {
 async fn damaged_founder_is_repaired_once_and_again_only_after_a_reset() {
     let [mut founder, other, _last] = start_with_data().await;
     founder.stop().await;
-    damage_state(&founder);
+    damage(open_tables(&founder));
     founder.spawn("run");
     wait_for_repair(&mut founder, "damaged storage").await;
     let tables = find_files(&founder.folder().join("store/member"), "sst");
     assert!(tables.iter().any(|path| path.display().to_string().contains("before-repair-")));
 
     founder.stop().await;
-    damage_state(&founder);
+    damage(open_tables(&founder));
     founder.spawn("run");
     wait_until("the alarm", async || {
         other.ctl("endpoint status -w json").await.contains("REPAIR_FAILED")
@@ -144,6 +151,16 @@ async fn background_check_finds_damage_in_a_running_server() {
     first.ctl("put kept yes").await;
     server.stop().await;
     server.start("run").await;
-    damage_state(&server);
+    // A compaction can replace the damaged tables. The log is read after they are opened, so the
+    // tables of the repaired member are never damaged.
+    wait_until("the discovery of the damage", async || {
+        let tables = open_tables(&server);
+        let is_found = server.read("stderr").contains("damaged storage");
+        if !is_found {
+            damage(tables);
+        }
+        is_found
+    })
+    .await;
     wait_for_repair(&mut server, "damaged storage").await;
 }

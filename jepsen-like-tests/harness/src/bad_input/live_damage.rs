@@ -139,7 +139,11 @@ async fn corrupt_and_check(
 
 /// Flips bits at random positions across the table files, which the member has open.
 fn flip_bits(data: &Path, number: u64) -> Result<()> {
-    let files = find_files(&data.join("member/state"), ".sst")?;
+    // The member may still be deleting the tables that the defragmentation has replaced.
+    let open = |path| std::fs::File::options().read(true).write(true).open(path).ok();
+    let files = Vec::from_iter(
+        find_files(&data.join("member/state"), ".sst")?.into_iter().filter_map(open),
+    );
     let lengths =
         files.iter().map(|file| Ok(file.metadata()?.len())).collect::<Result<Vec<_>>>()?;
     let total: u64 = lengths.iter().sum();
@@ -152,8 +156,7 @@ fn flip_bits(data: &Path, number: u64) -> Result<()> {
             at -= if here { 0 } else { *length };
             here
         });
-        let path = &files[which.context("a place in a file")?];
-        let file = std::fs::File::options().read(true).write(true).open(path)?;
+        let file = &files[which.context("a place in a file")?];
         let mut byte = [0];
         file.read_exact_at(&mut byte, at)?;
         byte[0] ^= 1 << (random.next_u32() % 8);
