@@ -230,3 +230,41 @@ fn a_missing_file_of_keys_is_found_without_the_private_key_and_is_written_again(
     fs::remove_file(&file).unwrap();
     wait_until(|| file.exists());
 }
+
+#[test]
+fn a_timeline_that_is_kept_does_not_count_against_the_size_limit() {
+    let folder = tempfile::tempdir().unwrap();
+    let [original, restored] = [(); 2].map(|()| OneKeyStore::new(100_000));
+    original.put(&Vec::from_iter(rand::random_iter::<u8>().take(200_000)));
+    let archiver = original.start(settings(folder.path()));
+    wait_until(|| archiver.stop());
+    restored.raise_revision();
+    let (bytes_max, snapshot_interval) = (Some(100_000), Duration::from_secs(1));
+    let archiver =
+        restored.start(ArchiveSettings { bytes_max, snapshot_interval, ..settings(folder.path()) });
+    let points = [b"a", b"b", b"c"].map(|value| {
+        let point = restored.archive(&archiver, value);
+        wait_until(|| archiver.status().head.snapshot.is_some_and(|it| it.index == point.index));
+        point
+    });
+    let archive = open(folder.path(), PrivateKeys::default());
+    assert_eq!(restore(&archive, None, Target::Revision(points[0].revision)), "a");
+    assert!(archiver.status().bytes > 200_000 && !archiver.status().is_shortened());
+}
+
+#[test]
+fn the_first_rehearsal_is_an_hour_after_the_timeline_began() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    let rehearsal_interval = Some(Duration::from_secs(24 * 3600));
+    let daily = ArchiveSettings { rehearsal_interval, ..settings(folder.path()) };
+    let archiver = model.start(daily.clone());
+    wait_until(|| archiver.stop());
+    let timeline = open(folder.path(), PrivateKeys::default()).timelines().unwrap().remove(0);
+    assert_eq!(timeline.head.rehearsed_ms, 0);
+    let began = jiff::Timestamp::now() - Duration::from_secs(61 * 60);
+    let older = format!("{}-0badcafe", began.strftime("%Y%m%dT%H%M%SZ"));
+    fs::rename(folder.path().join(timeline.name), folder.path().join(older)).unwrap();
+    let archiver = model.start(daily);
+    wait_until(|| archiver.status().head.rehearsed_ms > 0);
+    assert!(!archiver.status().head.rehearsal_failed);
+}

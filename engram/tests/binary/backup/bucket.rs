@@ -24,6 +24,9 @@ const WORKS: u8 = 0;
 const LOSES_REQUESTS: u8 = 1;
 /// The server carries a request out, but the client does not learn that.
 const LOSES_RESPONSES: u8 = 2;
+/// Snapshots move to a storage class such as Glacier after [`READABLE_MS`].
+const FREEZES_OLD_SNAPSHOTS: u8 = 3;
+const READABLE_MS: i64 = 3000;
 
 /// Starts an S3 server behind a proxy that has the given fault. Returns it with the archive's URL.
 async fn start_bucket(shell: &Shell, fault: Arc<AtomicU8>) -> (Process, String) {
@@ -56,8 +59,19 @@ async fn relay(mut client: TcpStream, port: u16, fault: Arc<AtomicU8>) -> std::i
         if bytes.is_empty() || fault.load(Ordering::Relaxed) == lost_in {
             return Ok(());
         }
+        if fault.load(Ordering::Relaxed) == FREEZES_OLD_SNAPSHOTS && reads_old_snapshot(bytes) {
+            return client.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
+        }
         to.write_all(bytes).await?;
     }
+}
+
+fn reads_old_snapshot(request: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(request);
+    let path = text.strip_prefix("GET ").and_then(|it| it.split(' ').next());
+    let time = path.filter(|it| it.contains("/snapshots/")).and_then(|it| it.rsplit('-').next());
+    time.and_then(|it| it.parse::<i64>().ok())
+        .is_some_and(|ms| ms + READABLE_MS < archive::now_ms())
 }
 
 /// Makes a few random changes, and returns the hash after them. No compaction can follow at the
@@ -183,6 +197,22 @@ async fn check_restores(
         hashes.len() > 100
             && (0..hashes.len()).all(|at| keys.contains(&format!("acknowledged/{at}/")))
     );
+}
+
+#[tokio::test]
+#[ignore = "needs seaweedfs"]
+async fn pruning_continues_if_the_bucket_makes_old_snapshots_unreadable() {
+    let shell = Shell::new();
+    let (_s3, url) = start_bucket(&shell, Arc::new(AtomicU8::new(FREEZES_OLD_SNAPSHOTS))).await;
+    let flags = format!("--backup-url={url} --backup-snapshot-interval=1s --backup-retention=6s");
+    let member = shell.member(&[free_ports()], 0, &flags).await;
+    shell.until(&format!("backup list {url}"), "TIMELINE").await;
+    wait_until("the pruning", async || {
+        member.put("key", "value").await;
+        let restore = format!("backup restore {url} --revision=1 --output={}", now());
+        shell.run(&restore).await.1.contains("before the first point")
+    })
+    .await;
 }
 
 #[tokio::test]

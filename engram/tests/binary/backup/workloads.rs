@@ -176,3 +176,38 @@ async fn a_rejected_deployment_starts_no_pods() {
     shell.fails("past undelete ns shop --yes", "exceeded quota").await;
     assert_eq!(kubectl.ok("-n shop get replicasets -o name").await.lines().count(), 1);
 }
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn the_deadline_of_an_unfinished_job_starts_again() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    // No controller overwrites the status of a Job that another one manages.
+    let job = "{apiVersion: batch/v1, kind: Job, metadata: {name: j},
+        spec: {managedBy: example.com/queue, activeDeadlineSeconds: 60,
+        template: {spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}}}";
+    apply(&kubectl, job).await;
+    let status = r#"{"status":{"startTime":"2020-01-01T00:00:00Z","failed":2}}"#;
+    kubectl.ok(&format!("patch job j --subresource=status -p {status}")).await;
+    kubectl.ok("delete job j").await;
+    assert_lines(&shell.ok("past undelete job/j --yes").await, &["runs again"]);
+    let read = "get job j -o jsonpath={.status.failed}{.status.startTime}";
+    assert_eq!(kubectl.ok(read).await, "2");
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_service_without_a_selector_gets_its_endpoints_back() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: db},
+        spec: {ports: [{port: 5432}]}}\n---
+        {apiVersion: v1, kind: Endpoints, metadata: {name: db},
+        subsets: [{addresses: [{ip: 192.0.2.7}], ports: [{port: 5432}]}]}";
+    apply(&kubectl, service).await;
+    kubectl.until("get endpointslices", "192.0.2.7").await;
+    kubectl.ok("delete service db").await;
+    kubectl.until("get endpoints db", "not found").await;
+    shell.ok("past undelete service/db --yes").await;
+    assert_lines(&kubectl.ok("get endpoints db").await, &["192.0.2.7:5432"]);
+}

@@ -150,3 +150,43 @@ impl Namespaces {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use controller_runtime::informer::reflector::Update;
+    use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+    use kube::client::Body;
+    use parking_lot::Mutex;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stale_cache_does_not_empty_a_namespace_that_exists_again() {
+        let live = json!({"metadata": {"name": "shop", "uid": "1"},
+            "spec": {"finalizers": [FINALIZER]}});
+        let mut cached: Namespace = serde_json::from_value(live.clone()).unwrap();
+        cached.metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let seen = Arc::clone(&requests);
+        let server = tower::service_fn(move |request: http::Request<Body>| {
+            seen.lock().push(format!("{} {}", request.method(), request.uri().path()));
+            let body = Body::from(live.to_string().into_bytes());
+            async { Ok::<_, Infallible>(http::Response::new(body)) }
+        });
+        let controller = Namespaces {
+            client: Client::new(server, "default"),
+            namespaces: Informer::detached(),
+            pods: Informer::detached(),
+            queue: Queue::new(),
+            clock: Clock::SYSTEM,
+        };
+        controller.namespaces.apply(Update::Applied(cached));
+        let result = controller.reconcile(&ObjectKey::new("", "shop")).await;
+        assert_eq!(*requests.lock(), ["GET /api/v1/namespaces/shop"]);
+        assert!(matches!(result, Ok(None)));
+        controller.finalize(&controller.namespaces.list()[0]).await.unwrap();
+        assert!(requests.lock().iter().all(|it| it.starts_with("GET")), "the finalizer must stay");
+    }
+}
