@@ -168,8 +168,7 @@ impl PrivateKeys {
         file: &str,
         mut sealed: impl BufRead + 'a,
     ) -> Result<Box<dyn Read + 'a>> {
-        // An age file starts with "age-encryption.org", and a Zstandard frame with 0x28.
-        if sealed.fill_buf()?.first() != Some(&b'a') {
+        if !is_encrypted(sealed.fill_buf()?) {
             return Ok(Box::new(zstd::Decoder::with_buffer(sealed)?));
         }
         let keys = self.0.iter().map(|key| match key {
@@ -192,6 +191,11 @@ impl PrivateKeys {
         let read = self.unseal(file, sealed)?.read_to_end(&mut plain);
         read.map(|_| plain).map_err(|error| classify_read_error(file, error))
     }
+}
+
+/// An age file starts with "age-encryption.org", and a Zstandard frame with 0x28.
+pub(crate) fn is_encrypted(sealed: &[u8]) -> bool {
+    sealed.starts_with(b"a")
 }
 
 /// Tells a failed download from a damaged file.

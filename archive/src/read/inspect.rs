@@ -48,7 +48,7 @@ impl Archive {
         }
         let expected = timeline.find_checksum(file).map_or(file.bytes.max(1), |it| it.bytes);
         format::check_size(&file.path, file.bytes, expected)?;
-        if verifies { self.fetch_snapshot(file, &drop).map(drop) } else { Ok(()) }
+        if verifies { self.fetch_snapshot(timeline, file, &drop).map(drop) } else { Ok(()) }
     }
 
     fn inspect_listed(&self, timeline: &Timeline, verifies: bool) -> Result<Inspection> {

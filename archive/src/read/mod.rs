@@ -3,6 +3,7 @@
 pub(crate) mod chain;
 pub(crate) mod inspect;
 pub(crate) mod journal;
+pub(crate) mod lineage;
 mod scratch;
 pub(crate) mod state;
 pub(crate) mod timeline;

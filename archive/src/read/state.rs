@@ -78,7 +78,7 @@ impl Archive {
         for file in
             timeline.expected_snapshots().iter().rev().filter(|it| target.includes(it.position))
         {
-            match self.fetch_snapshot(file, report) {
+            match self.fetch_snapshot(timeline, file, report) {
                 Err(error) if error.is_damage() => damage.push(error),
                 fetched => {
                     notes.extend(
@@ -97,9 +97,22 @@ impl Archive {
         })
     }
 
-    pub(super) fn fetch_snapshot(&self, file: &ArchiveFile, report: &dyn Fn(u64)) -> Result<File> {
+    pub(super) fn fetch_snapshot(
+        &self,
+        timeline: &Timeline,
+        file: &ArchiveFile,
+        report: &dyn Fn(u64),
+    ) -> Result<File> {
         let path = &file.path;
-        let mut plain = self.keys.unseal(path, self.bucket.download(path, report)?)?;
+        let mut plain = match self.keys.unseal(path, self.bucket.download(path, report)?) {
+            // Only the checksum tells an altered header from one for another key.
+            Err(ArchiveError::Invalid(_))
+                if !self.keys.public().is_empty() && !timeline.is_intact(&self.bucket, file)? =>
+            {
+                return Err(ArchiveError::damaged(path, "was altered"));
+            }
+            plain => plain?,
+        };
         let (mut copy, mut buffer) = (ScratchFile::create(&self.scratch)?, vec![0; 1 << 20]);
         while let read @ 1.. =
             plain.read(&mut buffer).map_err(|it| classify_read_error(path, it))?

@@ -1,18 +1,14 @@
-//! Lists the files of a timeline, and chooses the timeline for a target.
+//! Lists the files of a timeline.
 //!
 //! Invariant: a timeline is one history without gaps. A gap in its files is therefore damage.
 
 use proto::archive::{Position, TimelineHead};
 
 use crate::bucket::Bucket;
-use crate::error::{ArchiveError, Result};
+use crate::error::Result;
 use crate::format::{self, CHANGES, HEAD, KEYS, RECORD_BYTES, SNAPSHOTS, SnapshotChecksum};
-use crate::time::{format_time, now_ms};
-
-/// The longest time for which the head of a running writer stays unchanged.
-const ALIVE_WITHIN_MS: i64 = 120_000;
-/// How far a target may be ahead of this machine's clock.
-const CLOCK_SKEW_MS: i64 = 60_000;
+use crate::keys::is_encrypted;
+use crate::time::format_time;
 
 /// A point in the past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -172,15 +168,35 @@ impl Timeline {
             .min_by_key(|it| snapshot_order(*it))
     }
 
-    /// Returns whether both timelines were written at the same time, and so by two clusters.
-    fn overlaps(&self, other: &Self) -> bool {
-        let began_ms = |it: &Self| {
-            it.start()
-                .map(|start| if it.head.began_ms > 0 { it.head.began_ms } else { start.time_ms })
-        };
-        [(self, other), (other, self)].iter().all(|(one, other)| {
-            one.name != other.name && began_ms(other).is_some_and(|it| it < one.complete_until_ms())
-        })
+    /// Returns the head with which a writer continues. It also replaces a head that was lost.
+    pub(crate) fn current_head(&self) -> TimelineHead {
+        let snapshot = self.snapshots.last().map(|file| file.position);
+        let mut head = TimelineHead { end: Some(self.end), snapshot, ..self.head.clone() };
+        if head.began_ms == 0 {
+            (head.began_ms, head.first_revision) =
+                (self.began_ms(), self.start().unwrap_or(self.end).revision);
+        }
+        head
+    }
+
+    /// Returns whether the newest snapshot is encrypted. Without a head, it reads that file.
+    pub(crate) fn is_encrypted(&self, bucket: &Bucket) -> Result<bool> {
+        match self.snapshots.last().filter(|it| it.bytes > 0 && self.head.snapshot.is_none()) {
+            Some(file) => {
+                let (start, _) = bucket.get_many(std::slice::from_ref(&file.path), 1).remove(0)?;
+                Ok(is_encrypted(&start))
+            }
+            None => Ok(self.head.snapshot_keys != 0),
+        }
+    }
+
+    /// Returns whether a snapshot matches its checksum, or has none. It reads the whole file.
+    pub(crate) fn is_intact(&self, bucket: &Bucket, snapshot: &ArchiveFile) -> Result<bool> {
+        let Some(expected) = self.find_checksum(snapshot) else { return Ok(true) };
+        let found = SnapshotChecksum::measure(snapshot.position, &mut std::io::sink(), |output| {
+            Ok(std::io::copy(&mut bucket.download(&snapshot.path, &drop)?, output).map(drop)?)
+        })?;
+        Ok(found == *expected)
     }
 
     /// Returns the time up to which the timeline is known to have every change.
@@ -193,87 +209,6 @@ impl Timeline {
     pub(crate) fn changes_from(&self, index: u64) -> &[ArchiveFile] {
         let after = self.changes.partition_point(|file| file.position.index <= index);
         &self.changes[after.saturating_sub(1)..]
-    }
-
-    /// Like [`Self::choose`], but needs the name of a timeline that may be the wrong one: it ran
-    /// beside another, or has the latest state of a store that began with less data.
-    pub fn choose_to_restore<'a>(
-        all: &'a [Self],
-        name: Option<&str>,
-        target: Target,
-    ) -> Result<&'a Self> {
-        let best = Self::choose(all, name, target)?;
-        let is_by_time = name.is_none() && matches!(target, Target::Latest | Target::Time(_));
-        let has_begun = |it: &Self| it.start().is_some_and(|start| target.includes(start));
-        if let Some(other) = all.iter().find(|it| is_by_time && has_begun(it) && it.overlaps(best))
-        {
-            let (older, newer) = ((&best.name).min(&other.name), (&best.name).max(&other.name));
-            return Err(ArchiveError::Invalid(format!(
-                "the timeline {newer} began while {older} was still written, as in a trial \
-                 restore: choose one with --timeline"
-            )));
-        }
-        let first = best.start().unwrap_or(best.end).revision;
-        let ahead = all.iter().rfind(|it| it.name != best.name && it.end.revision > first);
-        match ahead.filter(|_| name.is_none() && target == Target::Latest) {
-            None => Ok(best),
-            Some(ahead) => Err(ArchiveError::Invalid(format!(
-                "the newest timeline, {}, begins at revision {first}, but {} reaches revision {}, \
-                 so the store may have started with empty or old data: choose one with --timeline",
-                best.name, ahead.name, ahead.end.revision
-            ))),
-        }
-    }
-
-    /// Chooses the timeline that has a target. *Errors*: none has it, or two clusters do.
-    pub fn choose<'a>(all: &'a [Self], name: Option<&str>, target: Target) -> Result<&'a Self> {
-        let reject = |text| Err(ArchiveError::Invalid(text));
-        let named = || {
-            all.iter()
-                .filter(|it| name.is_none_or(|name| it.name.eq_ignore_ascii_case(name.trim())))
-        };
-        let Some(first) = named().find_map(Self::start) else {
-            return reject(match name.filter(|_| named().count() == 0) {
-                Some(name) => format!("the archive has no timeline {name:?}"),
-                None => "the archive has no snapshot yet".to_owned(),
-            });
-        };
-        let time_ms = if let Target::Time(time_ms) = target { Some(time_ms) } else { None };
-        if time_ms > Some(now_ms() + CLOCK_SKEW_MS) {
-            return reject(format!("{target} is in the future"));
-        }
-        let begun = || named().filter(|it| it.start().is_some_and(|start| target.includes(start)));
-        let reach = |it: &Self| match target {
-            Target::Latest | Target::Time(_) => {
-                it.complete_until_ms().min(time_ms.unwrap_or(i64::MAX))
-            }
-            Target::Revision(revision) | Target::Exact(_, revision) => {
-                it.end.revision.min(revision)
-            }
-        };
-        let Some(best) = begun().max_by_key(|it| reach(it)) else {
-            let (revision, time) = (first.revision, format_time(first.time_ms));
-            return reject(format!(
-                "{target} is before the first point, which is revision {revision}, at {time}"
-            ));
-        };
-        let is_rival = |it: &&Self| match target {
-            _ if it.name == best.name => false,
-            Target::Latest | Target::Time(_) => {
-                it.overlaps(best) && reach(best) - reach(it) < ALIVE_WITHIN_MS
-            }
-            _ => {
-                target.is_reached_at(it.end)
-                    && best.start().is_some_and(|start| start.revision < it.end.revision)
-            }
-        };
-        if let Some(rival) = begun().find(is_rival) {
-            let (one, other) = (&rival.name, &best.name);
-            return reject(format!(
-                "the timelines {one} and {other} both have {target}: choose one with --timeline"
-            ));
-        }
-        Ok(best)
     }
 }
 

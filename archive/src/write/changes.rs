@@ -124,32 +124,31 @@ impl Uploader<'_> {
 
     fn begin_session(&mut self) -> Result<()> {
         let Writer { buffer, source, settings, .. } = self.writer;
-        let mut all = Timeline::list_all(self.writer.bucket()?)?;
-        let newest = all.iter().rfind(|it| it.head.snapshot.is_some());
-        let is_encrypted = newest.is_some_and(|it| it.head.snapshot_keys != 0);
-        if is_encrypted && !settings.is_local && settings.public_keys.is_empty() {
-            let text =
-                "the archive is encrypted: give --backup-public-key, or another --backup-url";
-            return Err(ArchiveError::Invalid(text.to_owned()));
-        }
+        let all = Timeline::list_all(self.writer.bucket()?)?;
         // Order: a timeline of this cluster that was listed before is not ahead of the buffer now.
         source.catch_up()?;
+        let (cluster_id, end) = (source.cluster_id()?, buffer.end());
+        let mut by_index = Vec::from_iter(&all);
+        by_index.sort_by_key(|timeline| timeline.end.index);
         // If the last file is damaged, its name is taken and its end is unknown.
-        all.retain(|it| it.changes.last().is_none_or(|last| last.position.index < it.end.index));
-        all.sort_by_key(|timeline| timeline.end.index);
-        let (timeline, head) = match all.into_iter().rfind(|timeline| buffer.release(timeline.end))
-        {
-            Some(Timeline { name, head, end, snapshots, .. }) => {
-                let snapshot = snapshots.last().map(|file| file.position);
-                (name, TimelineHead { end: Some(end), snapshot, ..head })
-            }
+        let continued = by_index.iter().copied().rfind(|it| {
+            it.changes.last().is_none_or(|last| last.position.index < it.end.index)
+                && buffer.release(it.end)
+        });
+        let own = continued.or(by_index.into_iter().rfind(|it| it.leads_to(cluster_id, end)));
+        let has_snapshot = |it: &&Timeline| it.start().is_some();
+        self.check_encryption(own.filter(has_snapshot).or(all.iter().rfind(has_snapshot)))?;
+        let (timeline, mut head) = match continued {
+            Some(timeline) => (timeline.name.clone(), timeline.current_head()),
             None => {
-                let (timeline, end) = (format::new_timeline_name(), buffer.end());
+                let timeline = format::new_timeline_name();
                 tracing::info!(archive = %settings.url, timeline, "beginning a new timeline");
                 let (began_ms, first_revision, end) = (now_ms(), end.revision, Some(end));
                 (timeline, TimelineHead { end, began_ms, first_revision, ..Default::default() })
             }
         };
+        (head.cluster_id, head.origin_ms) =
+            (cluster_id, own.map_or(head.began_ms, Timeline::origin_ms));
         let (began, mut state) = (Instant::now(), self.writer.state.lock());
         state.unrestorable_since.take_if(|_| head.snapshot.is_some());
         buffer.release(head.end.unwrap_or_default());
@@ -157,6 +156,21 @@ impl Uploader<'_> {
         (self.run, self.saved_head, self.saved_keys) = Default::default();
         drop(state);
         self.save_head()
+    }
+
+    /// Keeps a member without a public key from following an encrypted timeline with plain files.
+    fn check_encryption(&self, previous: Option<&Timeline>) -> Result<()> {
+        let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?);
+        if let Some(previous) = previous
+            && !settings.is_local
+            && settings.public_keys.is_empty()
+            && previous.is_encrypted(bucket)?
+        {
+            let text =
+                "the archive is encrypted: give --backup-public-key, or another --backup-url";
+            return Err(ArchiveError::Invalid(text.to_owned()));
+        }
+        Ok(())
     }
 
     fn is_finishing(&self) -> bool {

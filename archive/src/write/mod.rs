@@ -68,6 +68,9 @@ pub trait ArchiveSource: Send + Sync + 'static {
     /// Returns whether the member leads.
     fn is_leader(&self) -> bool;
 
+    /// Returns the ID of the member's cluster.
+    fn cluster_id(&self) -> Result<u64>;
+
     /// Waits until the buffer has every entry that was committed before the call.
     fn catch_up(&self) -> Result<()>;
 

@@ -1,18 +1,19 @@
 //! Deletes the files that the retention and the size limit no longer allow.
 //!
 //! Invariants: the writer's newest snapshot and all changes after it stay. Another timeline is
-//! deleted only if it ended before the writer's began. If it is ahead of that beginning, as the
-//! archive of a lost cluster is after an empty start, it stays for the whole retention, even above
-//! the size limit. The oldest snapshot that stays is read before an older one is deleted. Files
-//! with other names are never touched.
+//! deleted only if it is older than the writer's, and their stores did not run side by side. If it
+//! is ahead of the writer's beginning, as the archive of a lost cluster is after an empty start, it
+//! stays for the whole retention, even above the size limit. The oldest snapshot that stays is read
+//! before an older one is deleted. Files with other names are never touched.
 
 use std::time::Duration;
 
 use super::ArchiveSettings;
 use crate::bucket::Bucket;
 use crate::error::Result;
-use crate::format::{CHANGES, HEAD, KEYS, SNAPSHOTS, SnapshotChecksum, parse_file_path};
+use crate::format::{CHANGES, HEAD, KEYS, SNAPSHOTS, parse_file_path};
 use crate::read::chain::MERGED_FILES_MAX;
+use crate::read::lineage::ALIVE_WITHIN_MS;
 use crate::read::timeline::{ArchiveFile, Timeline, ignore_damage, read_ends, snapshot_order};
 use crate::time::now_ms;
 
@@ -30,6 +31,8 @@ pub(super) struct Pruner {
     pub(super) is_shortened: bool,
     /// The paths of the snapshots that do not match their checksums.
     pub(super) altered: Vec<String>,
+    /// The path of the snapshot that was read last, so that a rejected deletion does not repeat it.
+    verified: String,
 }
 
 /// The number of a timeline in a list, and of one of its snapshots.
@@ -56,8 +59,9 @@ impl Pruner {
         let Some(own) = all.iter().find(|it| it.name == own && !it.snapshots.is_empty()) else {
             return Ok(());
         };
-        let line =
-            Vec::from_iter(all.iter().filter(|it| may_prune(it, own, settings)).chain([own]));
+        let line = Vec::from_iter(
+            all.iter().filter(|it| may_prune(it, own, settings.retention)).chain([own]),
+        );
         let Some(((at, snapshot), remaining)) = self.choose_oldest(&line, settings) else {
             return Ok(());
         };
@@ -65,19 +69,20 @@ impl Pruner {
         let has_older = snapshot > 0 || line[..at].iter().any(|it| !it.snapshots.is_empty());
         // A bucket may have moved an old snapshot to a storage class that cannot be read at once.
         let check_newest = |error| {
-            is_intact(bucket, own, &own.snapshots[own.snapshots.len() - 1])?
+            own.is_intact(bucket, &own.snapshots[own.snapshots.len() - 1])?
                 .then_some(true)
                 .ok_or(error)
         };
-        if has_older && !is_intact(bucket, timeline, kept).or_else(check_newest)? {
-            tracing::error!(archive = %settings.url, path = kept.path, "a snapshot was altered");
-            self.altered.push(kept.path.clone());
-            return Ok(());
+        if has_older && self.verified != kept.path {
+            if !timeline.is_intact(bucket, kept).or_else(check_newest)? {
+                let path = kept.path.clone();
+                tracing::error!(archive = %settings.url, path, "a snapshot was altered");
+                self.altered.push(path);
+                return Ok(());
+            }
+            self.verified.clone_from(&kept.path);
         }
         let time_ms = kept.position.time_ms;
-        let has_lost = self.oldest_ms.replace(time_ms).is_some_and(|before| before < time_ms);
-        self.is_shortened =
-            is_within(time_ms, settings.retention) && (self.is_shortened || has_older || has_lost);
         // The checksum of a missing first snapshot stays for the retention, to name that file.
         if has_older
             || !is_within(time_ms, settings.retention)
@@ -86,6 +91,21 @@ impl Pruner {
             line[..at].iter().try_for_each(|it| delete_timeline(bucket, it))?;
             delete_before(bucket, timeline, snapshot)?;
             self.bytes -= count_bytes(&line) - remaining;
+        }
+        let has_lost = self.oldest_ms.replace(time_ms).is_some_and(|before| before < time_ms);
+        self.is_shortened =
+            is_within(time_ms, settings.retention) && (self.is_shortened || has_older || has_lost);
+        Ok(())
+    }
+
+    /// Forgets the altered snapshots that an operator has repaired.
+    pub(super) fn check_altered(&mut self, bucket: &Bucket, all: &[Timeline]) -> Result<()> {
+        for timeline in all {
+            for file in &timeline.snapshots {
+                if self.altered.contains(&file.path) && timeline.is_intact(bucket, file)? {
+                    self.altered.retain(|path| *path != file.path);
+                }
+            }
         }
         Ok(())
     }
@@ -130,25 +150,18 @@ fn is_within(time_ms: i64, period: Duration) -> bool {
 }
 
 /// Returns whether the writer of `own` may delete files of another timeline.
-fn may_prune(other: &Timeline, own: &Timeline, settings: &ArchiveSettings) -> bool {
-    // A restore raises the revision to its time in microseconds.
-    let restored_ms = own.head.first_revision / 1000;
-    let is_just_replaced = (other.head.began_ms..=own.head.began_ms).contains(&restored_ms)
-        && is_within(restored_ms, settings.retention.min(KEPT_AFTER_RESTORE));
-    let is_ahead = other.end.revision > own.head.first_revision
-        && is_within(own.head.began_ms, settings.retention);
+fn may_prune(other: &Timeline, own: &Timeline, retention: Duration) -> bool {
+    let is_kept_within = |time_ms, period| is_within(time_ms, retention.min(period));
+    let is_just_replaced =
+        other.origin_ms() != own.origin_ms() && is_kept_within(own.origin_ms(), KEPT_AFTER_RESTORE);
+    let may_be_running =
+        is_kept_within(other.complete_until_ms(), Duration::from_millis(ALIVE_WITHIN_MS as u64));
+    let is_ahead =
+        other.end.revision > own.head.first_revision && is_within(own.head.began_ms, retention);
     other.name != own.name
         && other.head.owner == own.head.owner
-        && other.complete_until_ms() <= own.head.began_ms
-        && !(is_just_replaced || is_ahead)
-}
-
-fn is_intact(bucket: &Bucket, timeline: &Timeline, snapshot: &ArchiveFile) -> Result<bool> {
-    let Some(expected) = timeline.find_checksum(snapshot) else { return Ok(true) };
-    let found = SnapshotChecksum::measure(snapshot.position, &mut std::io::sink(), |output| {
-        Ok(std::io::copy(&mut bucket.download(&snapshot.path, &drop)?, output).map(drop)?)
-    })?;
-    Ok(found == *expected)
+        && other.began_ms() < own.began_ms()
+        && !(is_just_replaced || is_ahead || may_be_running || other.overlaps(own))
 }
 
 fn delete_timeline(bucket: &Bucket, timeline: &Timeline) -> Result<()> {
@@ -191,4 +204,41 @@ fn delete(bucket: &Bucket, snapshots: &[ArchiveFile], changes: &[ArchiveFile]) -
     [snapshots, changes]
         .into_iter()
         .try_for_each(|files| bucket.delete(files.iter().map(|it| it.path.clone()).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::archive::{Position, TimelineHead};
+
+    use super::*;
+
+    /// Takes the origin, the beginning and the end in minutes before `now_ms`.
+    fn timeline(now_ms: i64, minutes: [i64; 3]) -> Timeline {
+        let [origin_ms, began_ms, time_ms] = minutes.map(|it| now_ms - it * 60_000);
+        Timeline {
+            name: format!("{minutes:?}"),
+            head: TimelineHead { origin_ms, began_ms, ..TimelineHead::default() },
+            end: Position { time_ms, ..Position::default() },
+            snapshots: Vec::new(),
+            changes: Vec::new(),
+            checksums: Vec::new(),
+            has_keys: false,
+        }
+    }
+
+    #[test]
+    fn another_timeline_stays_while_it_may_run_or_a_restore_may_be_repeated() {
+        let (now_ms, week) = (now_ms(), Duration::from_secs(7 * 24 * 3600));
+        for (case, own, other, is_pruned) in [
+            ("a gap", [9000, 5, 0], [9000, 9000, 10], true),
+            ("a quiet copy", [9000, 0, 0], [9000, 9000, 1], false),
+            ("a restore today", [60, 5, 0], [9000, 9000, 70], false),
+            ("an older restore", [3000, 3000, 0], [9000, 9000, 3010], true),
+            ("a later copy", [9000, 3000, 0], [9000, 100, 50], false),
+            ("a trial after its gap", [3000, 5, 0], [9000, 9000, 2000], false),
+        ] {
+            let [own, other] = [own, other].map(|minutes| timeline(now_ms, minutes));
+            assert_eq!(may_prune(&other, &own, week), is_pruned, "{case}");
+        }
+    }
 }

@@ -114,7 +114,7 @@ impl<'a> Upkeep<'a> {
         let was_shortened = head.shortened_under_mib == limit_mib;
         self.pruner.is_shortened = was_shortened;
         let pruned = self.pruner.prune(bucket, &timeline, settings);
-        let Pruner { bytes, oldest_ms, is_shortened, ref altered } = self.pruner;
+        let Pruner { bytes, oldest_ms, is_shortened, ref altered, .. } = self.pruner;
         if is_shortened && !was_shortened {
             let text = "the size limit or another program has removed points within the retention";
             tracing::warn!(archive = %settings.url, "{text}");
@@ -220,6 +220,7 @@ impl<'a> Upkeep<'a> {
         for timeline in all.iter().filter(|it| it.head.owner == self.session.head.owner) {
             damage.extend(archive.inspect(timeline, false)?.damage);
         }
+        self.pruner.check_altered(&archive.bucket, &all)?;
         if let Some(error) = damage.last() {
             tracing::error!(archive = %settings.url, %error, "the archive is damaged");
         }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engram_archive::*;
@@ -14,7 +15,7 @@ fn list_damage(whole: &[u8], other: &[u8]) -> Vec<Option<Vec<u8>>> {
     let (middle, last) = (whole.len() - 30, whole.len() - 1);
     let cut = [0, 9, middle, last].map(|end| whole[..end].to_vec());
     let others = [[whole, b"x"].concat(), other.to_vec()];
-    [0, middle, last]
+    [0, 100, middle, last]
         .map(flip)
         .into_iter()
         .chain(cut)
@@ -91,6 +92,7 @@ fn the_keys_of_a_cluster_are_archived_only_under_a_public_key() {
             OneKeyStore::new(SMALL_BUFFER),
             !key.public().is_empty(),
         );
+        model.has_keys.store(true, Ordering::Relaxed);
         let _archiver = model.start(ArchiveSettings {
             public_keys: key.public(),
             is_local,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bbolt::etcd::{AddRow, Contents, SnapshotLayout};
@@ -20,6 +20,10 @@ pub(crate) struct OneKeyStore {
     /// The position and the only row of the snapshot.
     state: Mutex<(Position, Vec<u8>)>,
     pub(crate) leads: AtomicBool,
+    pub(crate) can_snapshot: AtomicBool,
+    /// Whether the store belongs to an `engram cluster`.
+    pub(crate) has_keys: AtomicBool,
+    cluster_id: AtomicU64,
 }
 
 impl OneKeyStore {
@@ -28,6 +32,9 @@ impl OneKeyStore {
             buffer: ChangeBuffer::new(buffer_bytes).into(),
             state: Mutex::default(),
             leads: true.into(),
+            can_snapshot: true.into(),
+            has_keys: false.into(),
+            cluster_id: 1.into(),
         };
         model.put(b"first");
         model.into()
@@ -53,10 +60,22 @@ impl OneKeyStore {
         state.0
     }
 
-    /// Raises the revision, as a restore does.
+    /// Raises the revision and changes the cluster ID, as a restore from an archive does.
     pub(crate) fn raise_revision(&self) {
-        self.state.lock().0.revision = now_ms() * 1000;
+        self.cluster_id.fetch_add(1, Ordering::Relaxed);
+        self.bump_revision(now_ms() * 1000);
+    }
+
+    /// Raises the revision, as a restore from a snapshot file does.
+    pub(crate) fn bump_revision(&self, revisions: i64) {
+        self.state.lock().0.revision += revisions;
         self.put(b"restored");
+    }
+
+    /// Makes changes that no writer can upload, so that the next one begins a new timeline.
+    pub(crate) fn lose_changes(&self) {
+        self.put(b"lost");
+        self.buffer.reset(self.put(b"gap"));
     }
 
     pub(crate) fn spawn(self: &Arc<Self>, settings: ArchiveSettings) -> Archiver {
@@ -90,11 +109,18 @@ impl ArchiveSource for OneKeyStore {
         self.leads.load(Ordering::Relaxed)
     }
 
+    fn cluster_id(&self) -> Result<u64> {
+        Ok(self.cluster_id.load(Ordering::Relaxed))
+    }
+
     fn catch_up(&self) -> Result<()> {
         Ok(())
     }
 
     fn snapshot(&self, open: OpenSnapshot<'_>) -> Result<()> {
+        if !self.can_snapshot.load(Ordering::Relaxed) {
+            return Err(ArchiveError::Unavailable("no snapshot".to_owned()));
+        }
         let (position, row) = self.state.lock().clone();
         let read = |add: AddRow<'_, ArchiveError>| {
             add(&[&position.revision.to_be_bytes()[..], b"_", &[0; 8]].concat(), &row)?;
@@ -112,7 +138,8 @@ impl ArchiveSource for OneKeyStore {
     }
 
     fn cluster_keys(&self) -> Result<Option<ClusterKeys>> {
-        Ok(Some(ClusterKeys { owner: "owner".to_owned(), content: b"keys".to_vec() }))
+        let keys = ClusterKeys { owner: "owner".to_owned(), content: b"keys".to_vec() };
+        Ok(self.has_keys.load(Ordering::Relaxed).then_some(keys))
     }
 }
 

@@ -112,5 +112,88 @@ fn a_member_without_the_public_key_is_reported_and_writes_nothing_unencrypted() 
         wait_until(|| archiver.status().error.is_some_and(|it| it.contains(text)));
         wait_until(|| archiver.stop());
     }
+    std::fs::remove_file(
+        list_files(folder.path(), "snapshots")[0].ancestors().nth(2).unwrap().join("head"),
+    )
+    .unwrap();
+    let archiver = model.spawn(settings(folder.path()));
+    wait_until(|| archiver.status().error.is_some_and(|it| it.contains("is encrypted")));
     assert!(list_files(folder.path(), "changes").is_empty());
+}
+
+#[test]
+fn a_later_timeline_of_a_trial_is_not_restored_without_its_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let [original, trial] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+    original.put(b"a");
+    let archiver = original.start(settings(folder.path()));
+    trial.raise_revision();
+    let trials = trial.start(settings(folder.path()));
+    original.archive(&archiver, b"precious");
+    wait_until(|| archiver.stop() && trials.stop());
+    trial.lose_changes();
+    let _trials = trial.start(settings(folder.path()));
+    let archive = open(folder.path(), PrivateKeys::default());
+    let mut all = archive.timelines().unwrap();
+    assert!(all[0].list_successors(&all).is_empty());
+    // The trial runs on, and prunes its first timeline.
+    all.remove(1);
+    all[1].head.confirmed_ms = now_ms() + 3_600_000;
+    let error = Timeline::choose_to_restore(&all, None, Target::Latest).unwrap_err();
+    assert!(error.to_string().contains("as in a trial"), "{error}");
+}
+
+#[test]
+fn a_timeline_without_a_snapshot_is_named_instead_of_being_passed_over() {
+    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    let archiver = model.start(settings(folder.path()));
+    wait_until(|| archiver.stop());
+    model.lose_changes();
+    model.can_snapshot.store(false, Ordering::Relaxed);
+    let archiver = model.spawn(settings(folder.path()));
+    let archive = open(folder.path(), PrivateKeys::default());
+    wait_until(|| archiver.status().error.is_some() && archive.timelines().unwrap().len() == 2);
+    let error = restore(&archive, None, Target::Latest);
+    assert!(error.contains("reaches revision 3 but has no snapshot"), "{error}");
+}
+
+#[test]
+fn an_encrypted_trial_does_not_stop_the_backup_of_the_original() {
+    let folder = tempfile::tempdir().unwrap();
+    let [original, trial] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+    original.put(b"a");
+    let archiver = original.start(settings(folder.path()));
+    wait_until(|| archiver.stop());
+    trial.raise_revision();
+    let public_keys = PrivateKeys::generate().public();
+    let _trials = trial.start(ArchiveSettings { public_keys, ..settings(folder.path()) });
+    for has_gap in [false, true] {
+        if has_gap {
+            original.lose_changes();
+        }
+        let archiver = original.start(settings(folder.path()));
+        original.archive(&archiver, b"a");
+        wait_until(|| archiver.stop());
+    }
+}
+
+#[test]
+fn servers_that_stop_seconds_after_a_restore_do_not_make_it_a_trial() {
+    let folder = tempfile::tempdir().unwrap();
+    let stores = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+    stores[0].put(b"a");
+    stores[1].raise_revision();
+    let archivers = stores.each_ref().map(|store| {
+        store.has_keys.store(true, Ordering::Relaxed);
+        store.start(settings(folder.path()))
+    });
+    archivers.iter().for_each(|archiver| wait_until(|| archiver.stop()));
+    let mut all = open(folder.path(), PrivateKeys::default()).timelines().unwrap();
+    let restored_ms = all[1].head.began_ms;
+    all[1].head.confirmed_ms = restored_ms + 3_600_000;
+    for (overlap_ms, is_trial) in [(6_000, false), (60_000, true)] {
+        all[0].head.confirmed_ms = restored_ms + overlap_ms;
+        assert_eq!(Timeline::choose_to_restore(&all, None, Target::Latest).is_err(), is_trial);
+        assert_eq!(all[0].list_successors(&all).is_empty(), is_trial);
+    }
 }

@@ -1,6 +1,7 @@
 //! Tests merging, pruning and rehearsals.
 
 use std::fs;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engram_archive::*;
@@ -110,7 +111,9 @@ fn an_empty_start_neither_prunes_nor_hides_the_archive_of_a_lost_store() {
     let archive = open(folder.path(), PrivateKeys::default());
     let old = archive.timelines().unwrap().remove(0);
     let archiver = empty.start(ArchiveSettings { bytes_max: Some(1), ..settings(folder.path()) });
-    assert!(restore(&archive, None, Target::Latest).contains("choose one with --timeline"));
+    for target in [Target::Latest, Target::Time(now_ms())] {
+        assert!(restore(&archive, None, target).contains("empty or old data"), "{target}");
+    }
     wait_for_pruning(&archive, &empty, &archiver, &old);
     assert_eq!(restore(&archive, Some(&old.name), Target::Latest), "precious");
 }
@@ -203,23 +206,28 @@ fn pruning_does_not_rely_on_an_altered_snapshot() {
 
 #[test]
 fn the_size_limit_leaves_the_timeline_before_a_restore_for_another_attempt() {
-    let folder = tempfile::tempdir().unwrap();
-    let [original, restored] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
-    let archiver = original.start(settings(folder.path()));
-    original.archive(&archiver, b"precious");
-    wait_until(|| archiver.stop());
-    let archive = open(folder.path(), PrivateKeys::default());
-    let old = archive.timelines().unwrap().remove(0);
-    restored.raise_revision();
-    let archiver =
-        restored.start(ArchiveSettings { bytes_max: Some(1), ..settings(folder.path()) });
-    wait_for_pruning(&archive, &restored, &archiver, &old);
-    assert_eq!(restore(&archive, None, Target::Revision(2)), "precious");
+    let from_file = |store: &OneKeyStore| store.bump_revision(1_000_000_000);
+    for raise_revision in [OneKeyStore::raise_revision, from_file] {
+        let folder = tempfile::tempdir().unwrap();
+        let [original, restored] = [(); 2].map(|()| OneKeyStore::new(SMALL_BUFFER));
+        let archiver = original.start(settings(folder.path()));
+        original.archive(&archiver, b"precious");
+        wait_until(|| archiver.stop());
+        let archive = open(folder.path(), PrivateKeys::default());
+        let old = archive.timelines().unwrap().remove(0);
+        raise_revision(&restored);
+        let archiver =
+            restored.start(ArchiveSettings { bytes_max: Some(1), ..settings(folder.path()) });
+        wait_for_pruning(&archive, &restored, &archiver, &old);
+        assert_eq!(restore(&archive, None, Target::Revision(2)), "precious");
+        assert!(archive.timelines().unwrap()[1].head.origin_ms > old.head.origin_ms);
+    }
 }
 
 #[test]
 fn a_missing_file_of_keys_is_found_without_the_private_key_and_is_written_again() {
     let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
+    model.has_keys.store(true, Ordering::Relaxed);
     let (public_keys, snapshot_interval) =
         (PrivateKeys::generate().public(), Duration::from_secs(1));
     let _archiver =

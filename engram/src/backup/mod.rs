@@ -84,6 +84,12 @@ fn list(archive: &Archive, verifies: bool) -> Result<()> {
                 rehearsal.clone(),
             ]
         }));
+        if inspection.ranges.is_empty() && inspection.damage.is_empty() {
+            let name = &timeline.name;
+            help::print_error(&format!(
+                "the timeline {name} has no snapshot, so it cannot be restored yet"
+            ));
+        }
         damage.extend(inspection.damage);
     }
     ensure!(!rows.is_empty() || !damage.is_empty(), "the archive has no snapshot yet");

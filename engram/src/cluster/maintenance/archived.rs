@@ -40,12 +40,19 @@ pub(super) fn fetch_cluster(
     let all = archive.timelines()?;
     let timeline = Timeline::choose_to_restore(&all, point.timeline.as_deref(), point.target())?;
     let own = folder.read_server().and_then(|local| describe(&local)).ok();
-    let mut manifest = match own.filter(|it| it.keyring.origin() == timeline.head.owner) {
+    // A lost head names no owner.
+    let is_local = Path::new(url).join("..").canonicalize().is_ok_and(|parent| {
+        timeline.head.owner.is_empty() && folder.0.canonicalize().is_ok_and(|it| it == parent)
+    });
+    let mut manifest = match own.filter(|it| is_local || it.keyring.origin() == timeline.head.owner)
+    {
         Some(own) if point.key_file.is_none() => own,
         own => match read_newest_keys(&archive, &all, timeline)?.or(own) {
             Some(manifest) => manifest,
             None if timeline.head.owner.is_empty() => {
-                bail!("no `engram cluster` wrote it: use `engram backup restore`")
+                bail!(
+                    "no `engram cluster` wrote it, or its head is lost: use `engram backup restore`"
+                )
             }
             None => bail!(
                 "it lacks the cluster's keys, because it was written without --backup-public-key: \
@@ -53,6 +60,16 @@ pub(super) fn fetch_cluster(
             ),
         },
     };
+    if let Some(newest) =
+        timeline.list_successors(&all).into_iter().rfind(|it| it.head.snapshot.is_some())
+        && newest.head.snapshot_keys != timeline.head.snapshot_keys
+    {
+        crate::help::print_error(&format!(
+            "the later timeline {} has another public key: a new machine needs today's \
+             --backup-public-key, or it writes its backups with the former setting",
+            newest.name
+        ));
+    }
     let state = fetch(&archive, timeline, point.target())?;
     (manifest.created_s, manifest.revision) =
         (state.position.time_ms / 1000, highest_revision(&all));
@@ -67,16 +84,21 @@ fn read_newest_keys(
 ) -> Result<Option<Manifest>> {
     let read =
         |it: &Timeline| archive.cluster_keys(it)?.map(|bytes| Manifest::parse(&bytes)).transpose();
-    let related =
-        all.iter().filter(|it| it.head.owner == timeline.head.owner && it.name != timeline.name);
-    let others = related.filter_map(|it| read(it).ok().flatten());
-    let newer = |old: Manifest, new: Manifest| {
-        if new.keyring.descends_from(&old.keyring) { new } else { old }
+    let newer = |mut old: Manifest, new: Manifest| {
+        if new.keyring.descends_from(&old.keyring) {
+            (old.keyring, old.servers) = (new.keyring, new.servers);
+        }
+        old
     };
+    let read_any = |it| read(it).ok().flatten();
     match read(timeline) {
-        Ok(own) => Ok(own.into_iter().chain(others).reduce(newer)),
+        Ok(own) => {
+            let later = timeline.list_successors(all).into_iter().filter_map(read_any);
+            Ok(own.into_iter().chain(later).reduce(newer))
+        }
         Err(error) => {
-            let Some(other) = others.reduce(newer) else { return Err(error) };
+            let related = all.iter().filter(|it| it.head.owner == timeline.head.owner);
+            let Some(other) = related.filter_map(read_any).reduce(newer) else { return Err(error) };
             crate::help::print_error(&format!(
                 "{error:#}; using the keys of another timeline, which may be older"
             ));

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -27,6 +27,11 @@ const LOSES_RESPONSES: u8 = 2;
 /// Snapshots move to a storage class such as Glacier after [`READABLE_MS`].
 const FREEZES_OLD_SNAPSHOTS: u8 = 3;
 const READABLE_MS: i64 = 3000;
+const FORBIDS_DELETION: u8 = 4;
+
+/// The requests that a proxy has seen while it forbids deletions.
+static DELETIONS: AtomicUsize = AtomicUsize::new(0);
+static SNAPSHOT_READS: AtomicUsize = AtomicUsize::new(0);
 
 /// Starts an S3 server behind a proxy that has the given fault. Returns it with the archive's URL.
 async fn start_bucket(shell: &Shell, fault: Arc<AtomicU8>) -> (Process, String) {
@@ -59,19 +64,29 @@ async fn relay(mut client: TcpStream, port: u16, fault: Arc<AtomicU8>) -> std::i
         if bytes.is_empty() || fault.load(Ordering::Relaxed) == lost_in {
             return Ok(());
         }
-        if fault.load(Ordering::Relaxed) == FREEZES_OLD_SNAPSHOTS && reads_old_snapshot(bytes) {
+        if is_forbidden(fault.load(Ordering::Relaxed), bytes) {
             return client.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
         }
         to.write_all(bytes).await?;
     }
 }
 
-fn reads_old_snapshot(request: &[u8]) -> bool {
+fn is_forbidden(fault: u8, request: &[u8]) -> bool {
     let text = String::from_utf8_lossy(request);
-    let path = text.strip_prefix("GET ").and_then(|it| it.split(' ').next());
-    let time = path.filter(|it| it.contains("/snapshots/")).and_then(|it| it.rsplit('-').next());
-    time.and_then(|it| it.parse::<i64>().ok())
-        .is_some_and(|ms| ms + READABLE_MS < archive::now_ms())
+    let Some((method, rest)) = text.split_once(' ') else { return false };
+    let path = rest.split(' ').next().unwrap_or_default();
+    let snapshot = Some(path).filter(|it| method == "GET" && it.contains("/snapshots/"));
+    let time_ms = snapshot.and_then(|it| it.rsplit('-').next()?.parse::<i64>().ok());
+    match fault {
+        FREEZES_OLD_SNAPSHOTS => time_ms.is_some_and(|it| it + READABLE_MS < archive::now_ms()),
+        FORBIDS_DELETION => {
+            let is_deletion = method == "DELETE" || path.contains("?delete");
+            DELETIONS.fetch_add(is_deletion.into(), Ordering::Relaxed);
+            SNAPSHOT_READS.fetch_add(snapshot.is_some().into(), Ordering::Relaxed);
+            is_deletion
+        }
+        _ => false,
+    }
 }
 
 /// Makes a few random changes, and returns the hash after them. No compaction can follow at the
@@ -213,6 +228,20 @@ async fn pruning_continues_if_the_bucket_makes_old_snapshots_unreadable() {
         shell.run(&restore).await.1.contains("before the first point")
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs seaweedfs"]
+async fn a_rejected_deletion_does_not_download_the_snapshot_again() {
+    let shell = Shell::new();
+    let (_s3, url) = start_bucket(&shell, Arc::new(AtomicU8::new(FORBIDS_DELETION))).await;
+    let flags = format!("--backup-url={url} --backup-retention=2s");
+    let member = shell.member(&[free_ports()], 0, &flags).await;
+    shell.until(&format!("backup list {url}"), "TIMELINE").await;
+    member.put("key", "value").await;
+    wait_until("four attempts", async || DELETIONS.load(Ordering::Relaxed) >= 4).await;
+    // The start of the member can cause one more snapshot.
+    assert!((1..=2).contains(&SNAPSHOT_READS.load(Ordering::Relaxed)));
 }
 
 #[tokio::test]

@@ -86,6 +86,10 @@ impl ArchiveSource for MemberSource {
         self.member().is_ok_and(|member| member.leadership().is_leader)
     }
 
+    fn cluster_id(&self) -> Result<u64> {
+        Ok(self.member()?.ids().cluster_id)
+    }
+
     fn catch_up(&self) -> Result<()> {
         let (member, (sender, result)) = (self.member()?, std::sync::mpsc::channel());
         member.follower.check_readable().map_err(unavailable)?;
