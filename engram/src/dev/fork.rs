@@ -140,6 +140,9 @@ impl ForkFlags {
         if let Some(report) = self.report.get() {
             options.admission.disabled.extend(isolate_fork());
             report.service_cidr.iter().for_each(|range| options.service_cidr.clone_from(range));
+            if let Some(range) = &report.node_ports {
+                options.node_ports = range.parse()?;
+            }
         }
         Ok(())
     }

@@ -29,6 +29,9 @@ async fn a_fork_runs_the_workloads_but_calls_no_server_and_accepts_no_credential
     let token = format!("{{token: {}}}", kubectl.ok("create token default").await.trim());
     let kubeconfig: serde_json::Value =
         serde_json::from_str(&kubectl.ok("config view --flatten -o json").await).unwrap();
+    // kube-apiserver stores its `--service-node-port-range` like this.
+    let allocation = r#"{"apiVersion":"v1","kind":"RangeAllocation","range":"20000-22767"}"#;
+    original.ctl(&format!("put /registry/ranges/servicenodeports {allocation}")).await;
     original.ctl(&format!("snapshot save {}", shell.path("snapshot").display())).await;
     original.stop().await;
 
@@ -65,6 +68,8 @@ async fn a_fork_runs_the_workloads_but_calls_no_server_and_accepts_no_credential
         &[&format!("--from={}", shell.path("snapshot").display())],
     )
     .await;
-    Kubectl::find(&shell.path("second/kubeconfig")).ok("rollout status deployment/web").await;
+    let copy = Kubectl::find(&shell.path("second/kubeconfig"));
+    copy.ok("rollout status deployment/web").await;
+    copy.ok("create service nodeport low --tcp=80 --node-port=20081").await;
     assert!(trap.set_nonblocking(true).and_then(|()| trap.accept()).is_err());
 }

@@ -15,6 +15,7 @@ use archive::Journal;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use registry::{Registry, RegistryOptions};
+use resources::core::service::node_ports::read_port_range;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -36,6 +37,8 @@ pub struct ForkReport {
     pub undecryptable: usize,
     /// The original's ranges of Service addresses, if they are known.
     pub service_cidr: Option<String>,
+    /// The original's range of node ports, if it is known.
+    pub node_ports: Option<String>,
 }
 
 /// Blocks all calls of this process to webhooks, kubelets, pods and extension servers, and returns
@@ -78,6 +81,9 @@ pub async fn copy_cluster(
         let mut writes = Vec::new();
         for stored in &page.items {
             start = format!("{}\0", stored.key);
+            if let Some(range) = read_port_range(&stored.key, &stored.value) {
+                report.node_ports = Some(range.to_string());
+            }
             let (value, ttl) = match layout.parse(&stored.key) {
                 Some(key) => (
                     report.convert(&registry, &key, stored),

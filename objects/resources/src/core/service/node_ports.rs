@@ -91,6 +91,11 @@ pub async fn replace_ports_at(
     Ok(matches!(written.map_err(failed)?, WriteOutcome::Done { .. }))
 }
 
+/// Returns the range of node ports if a stored key and value are those of their allocation.
+pub fn read_port_range(key: &str, value: &[u8]) -> Option<PortRange> {
+    (key == PORTS_KEY).then(|| NodePorts::read(value).ok()).flatten().map(|ports| ports.range)
+}
+
 /// A decoded `RangeAllocation`.
 struct NodePorts {
     object: Value,
