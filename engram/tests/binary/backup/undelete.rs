@@ -47,14 +47,17 @@ async fn dependents_come_back_with_their_owners_and_no_live_object_is_overwritte
     let identities =
         "-n shop get deployment/web job/once -o jsonpath={..metadata.uid}{..completionTime}";
     let before = kubectl.ok(identities).await;
+    let address = kubectl.ok("-n shop get service web -o jsonpath={.spec.clusterIP}").await;
     kubectl.ok("delete namespace shop").await;
     kubectl.ok("create service nodeport rival --tcp=80 --node-port=30080").await;
+    kubectl.run(&format!("create service clusterip holder --tcp=80 --clusterip={address}")).await;
     let preview = shell.ok("past undelete namespace/shop --dry-run").await;
     assert_lines(
         &preview,
         &[
             "by *admin",
             "restore*namespaces/shop",
+            "services/web*new cluster IP",
             "restore*replicasets",
             "restore*deployments",
             "skip*pods/web",
@@ -216,4 +219,88 @@ async fn the_garbage_collector_and_quotas_follow_a_definition_to_its_next_versio
         kubectl.ok("get quota").await.contains("com: 0/5")
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_pod_gets_its_dependents_back_and_a_quota_precedes_the_job_of_a_custom_object() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    create_widget(&kubectl).await;
+    kubectl.ok("create namespace shop").await;
+    apply(
+        &kubectl,
+        "{apiVersion: example.com/v1, kind: Widget, metadata: {name: w, namespace: shop}}",
+    )
+    .await;
+    kubectl.until("-n shop get serviceaccounts", "default").await;
+    for line in [
+        "run driver --image=a",
+        "create configmap c",
+        "create job j --image=a",
+        "create quota q --hard=pods=9",
+    ] {
+        kubectl.ok(&format!("-n shop {line}")).await;
+    }
+    let read = async |object: &str, path: &str| {
+        kubectl.ok(&format!("-n shop get {object} -o jsonpath={{.metadata.{path}}}")).await
+    };
+    for (object, version, kind, name) in
+        [("configmap/c", "v1", "Pod", "driver"), ("job/j", "example.com/v1", "Widget", "w")]
+    {
+        let uid = read(&format!("{kind}/{name}"), "uid").await;
+        let owner =
+            serde_json::json!({"apiVersion": version, "kind": kind, "name": name, "uid": uid});
+        let patch = serde_json::json!({"metadata": {"ownerReferences": [owner]}});
+        kubectl.ok(&format!("-n shop patch {object} -p {patch}")).await;
+    }
+    kubectl.ok("delete namespace shop").await;
+    assert_lines(
+        &shell.ok("past undelete ns shop --yes").await,
+        &["restore*resourcequotas/q", "restore*jobs.batch/j"],
+    );
+    assert_eq!(
+        read("configmap/c", "ownerReferences[0].uid").await,
+        read("pod/driver", "uid").await
+    );
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn an_undeletion_waits_for_a_restart_of_kubernetes_own_garbage_collector() {
+    let (shell, port) = (Shell::new(), free_ports());
+    let _store = shell.member(&[port], 0, "--backup-url=archive").await;
+    shell.until("backup list archive", "TIMELINE").await;
+    let line = format!(
+        "apiserver --etcd-servers=http://127.0.0.1:{port} --bind-address=127.0.0.1 \
+         --secure-port={} --cert-dir=api --history-url=archive",
+        port + 300
+    );
+    let child = shell.command(&line).spawn().expect("it starts");
+    let _server = Process::once_logged(child, port + 300, "ready to serve").await;
+    let kubectl = Kubectl::find(&shell.path("api/admin.kubeconfig"));
+    kubectl.until("get namespaces", "kube-system").await;
+    kubectl.until("create serviceaccount ci", "created").await;
+    kubectl.ok("create configmap settings").await;
+    kubectl.ok("delete serviceaccount/ci configmap/settings").await;
+    let undelete = |rest| format!("past undelete --kubeconfig=api/admin.kubeconfig {rest}");
+    assert_lines(&shell.ok(&undelete("sa/ci --dry-run")).await, &["without leader election"]);
+
+    let lease = "{apiVersion: coordination.k8s.io/v1, kind: Lease,
+        metadata: {name: kube-controller-manager, namespace: kube-system}}";
+    apply(&kubectl, lease).await;
+    let lead = async |manager: &str, since: u32, renewed: u32| {
+        let [since, renewed] = [since, renewed].map(|it| format!("{it}-01-01T00:00:00.000000Z"));
+        let patch = serde_json::json!({"spec": {"holderIdentity": manager,
+            "leaseDurationSeconds": 15, "acquireTime": since, "renewTime": renewed}});
+        let lease = "-n kube-system lease/kube-controller-manager";
+        kubectl.ok(&format!("patch {lease} --field-manager={manager} -p {patch}")).await;
+    };
+    lead("engram", 2020, 2100).await;
+    assert!(!shell.ok(&undelete("sa/ci --dry-run")).await.contains("restart"));
+    lead("kube-controller-manager", 2020, 2101).await;
+    shell.fails(&undelete("sa/ci --yes"), "restart the leading kube-controller-manager").await;
+    shell.ok(&undelete("configmap/settings --yes")).await;
+    lead("kube-controller-manager", 2099, 2102).await;
+    assert_lines(&shell.ok(&undelete("sa/ci --yes")).await, &["Restored 1"]);
 }

@@ -101,6 +101,10 @@ async fn a_claim_gets_a_volume_that_was_freed_but_not_one_that_is_being_erased()
     create_volume(&kubectl).await;
     let kind = "apiVersion: v1, kind: PersistentVolumeClaim";
     apply(&kubectl, &format!("{{{kind}, metadata: {{name: data}}, spec: {CLAIM}}}")).await;
+    kubectl.until("get pvc", "Bound").await;
+    let class = "{apiVersion: storage.k8s.io/v1, kind: StorageClass, provisioner: example.com/x,
+        metadata: {name: new, annotations: {storageclass.kubernetes.io/is-default-class: 'true'}}}";
+    apply(&kubectl, class).await;
     for (spec, note) in [
         (r#"{"claimRef":{"uid":null}}"#, "with its contents"),
         (r#"{"persistentVolumeReclaimPolicy":"Delete"}"#, "is being erased"),
@@ -110,6 +114,7 @@ async fn a_claim_gets_a_volume_that_was_freed_but_not_one_that_is_being_erased()
         kubectl.until("get pv", "Released").await;
         kubectl.ok(&format!(r#"patch pv disk -p {{"spec":{spec}}}"#)).await;
         assert_lines(&shell.ok("past undelete pvc/data --yes").await, &[note]);
+        assert_eq!(kubectl.ok("get pvc data -o jsonpath={.spec.storageClassName}").await, "");
     }
     let uid = kubectl.ok("get pvc data -o jsonpath={.metadata.uid}").await;
     assert!(!kubectl.ok("get pv -o yaml").await.contains(&uid));
@@ -187,11 +192,11 @@ async fn the_deadline_of_an_unfinished_job_starts_again() {
         spec: {managedBy: example.com/queue, activeDeadlineSeconds: 60,
         template: {spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}}}";
     apply(&kubectl, job).await;
-    let status = r#"{"status":{"startTime":"2020-01-01T00:00:00Z","failed":2}}"#;
+    let status = r#"{"status":{"startTime":"2020-01-01T00:00:00Z","failed":2,"active":1}}"#;
     kubectl.ok(&format!("patch job j --subresource=status -p {status}")).await;
     kubectl.ok("delete job j").await;
     assert_lines(&shell.ok("past undelete job/j --yes").await, &["runs again"]);
-    let read = "get job j -o jsonpath={.status.failed}{.status.startTime}";
+    let read = "get job j -o jsonpath={.status.failed}{.status.startTime}{.status.active}";
     assert_eq!(kubectl.ok(read).await, "2");
 }
 
@@ -210,4 +215,80 @@ async fn a_service_without_a_selector_gets_its_endpoints_back() {
     kubectl.until("get endpoints db", "not found").await;
     shell.ok("past undelete service/db --yes").await;
     assert_lines(&kubectl.ok("get endpoints db").await, &["192.0.2.7:5432"]);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn no_other_workload_adopts_a_replica_set() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    kubectl.ok("create namespace shop").await;
+    for (name, labels) in [("web", "{app: shop}"), ("worker", "{app: shop, role: worker}")] {
+        let deployment = format!(
+            "{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: {name}, namespace: shop}},
+            spec: {{selector: {{matchLabels: {labels}}}, template: {{metadata: {{labels: {labels}}},
+            spec: {{containers: [{{name: a, image: {name}}}]}}}}}}}}"
+        );
+        apply(&kubectl, &deployment).await;
+    }
+    let owners = "-n shop get replicasets -o jsonpath=[{..ownerReferences[*].name}]";
+    for object in ["deployment/worker", "namespace/shop"] {
+        kubectl.until(owners, "[web worker]").await;
+        kubectl.ok(&format!("-n shop delete {object}")).await;
+        kubectl.until(owners, if object == "namespace/shop" { "[]" } else { "[web]" }).await;
+        let output = shell.ok(&format!("past -n shop undelete {object} --yes")).await;
+        assert_lines(&output, &["skip*replicasets.apps/worker*would adopt it"]);
+    }
+    kubectl.until(owners, "[web worker]").await;
+
+    let set = kubectl.ok("-n shop get replicasets -l role!=worker -o name").await;
+    kubectl.ok("-n shop delete deployment/web").await;
+    kubectl.until(owners, "[worker]").await;
+    let output = shell.ok(&format!("past -n shop undelete {set} --yes")).await;
+    assert_lines(&output, &["Restored 1", "without an owner"]);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_stateful_set_brings_back_the_claims_that_were_deleted_after_it() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    create_volume(&kubectl).await;
+    let fields = format!("volumeClaimTemplates: [{{metadata: {{name: data}}, spec: {CLAIM}}}]");
+    create_set(&kubectl, &fields).await;
+    kubectl.ok("delete statefulset/db pvc/data-db-0").await;
+    assert_lines(
+        &shell.ok("past undelete statefulset/db --yes").await,
+        &["restore*claims/data-db-0*with its contents", "restore*statefulsets"],
+    );
+    kubectl.ok("rollout status statefulset/db").await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_job_counts_neither_its_orphans_twice_nor_its_deleted_pods_as_failed() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    let job = "{apiVersion: batch/v1, kind: Job, metadata: {name: j}, spec: {completions: 3,
+        template: {spec: {restartPolicy: Never, containers: [{name: a, image: a}]}}}}";
+    apply(&kubectl, job).await;
+    let running = "get pods --field-selector=status.phase=Running -o name";
+    kubectl.until(running, "pod/").await;
+    let (pod, end) = (kubectl.ok(running).await, r#"{"status":{"phase":"Succeeded"}}"#);
+    kubectl.ok(&format!("patch {pod} --subresource=status -p {end}")).await;
+    let counts = "get job j -o jsonpath=[{.status.succeeded},{.status.ready}]";
+    kubectl.until(counts, "[1,1]").await;
+    kubectl.ok("delete job j --cascade=orphan").await;
+    shell.ok("past undelete job/j --yes").await;
+    let finished = format!("get {pod} -o jsonpath=[{{..ownerReferences[*].name}}{{..finalizers}}]");
+    kubectl.until(&finished, "[j]").await;
+    let uncounted = "get job j -o jsonpath=[{.status.uncountedTerminatedPods.succeeded}]";
+    kubectl.until(uncounted, "[]").await;
+    assert_eq!(kubectl.ok(counts).await, "[1,1]");
+
+    let hold = r#"{"metadata":{"finalizers":["example.com/hold"]}}"#;
+    kubectl.ok(&format!("patch {} -p {hold}", kubectl.ok(running).await)).await;
+    kubectl.ok("delete job j").await;
+    kubectl.until("get pods -o yaml", "deletionTimestamp").await;
+    shell.fails("past undelete job/j --yes", "is still being deleted").await;
 }

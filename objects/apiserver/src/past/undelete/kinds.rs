@@ -4,6 +4,7 @@ use api_base::status::{Reason, Status};
 use api_base::tables::read::{items, text};
 use registry::{Registry, object};
 use schema::Value;
+use values::selector::LabelSelector;
 
 use super::super::keys::ObjectKey;
 
@@ -37,10 +38,12 @@ const LAST: [&str; 9] = [
 const BINDING_ANNOTATIONS: [&str; 3] =
     ["pv.kubernetes.io/", "volume.kubernetes.io/", "volume.beta.kubernetes.io/storage-provisioner"];
 
-/// Returns the place of an object among those whose owners exist.
-pub(super) fn rank(key: &ObjectKey<'_>) -> usize {
+/// Returns the place of an object among those whose owners exist. An object that `has_runs` counts
+/// as a workload, because they are created with it.
+pub(super) fn rank(key: &ObjectKey<'_>, has_runs: bool) -> usize {
     let find = |plurals: &[&str]| plurals.iter().position(|plural| key.is(plural));
-    find(&FIRST).unwrap_or(FIRST.len() + find(&LAST).map_or(0, |at| at + 1))
+    let late = find(&LAST).or(has_runs.then_some(LAST.len()));
+    find(&FIRST).unwrap_or(FIRST.len() + late.map_or(0, |at| at + 1))
 }
 
 /// Returns whether an object is created before its owners, and gets its references to them
@@ -68,21 +71,37 @@ pub(super) fn is_container(key: &ObjectKey<'_>) -> bool {
     key.is("namespaces") || key.is("customresourcedefinitions")
 }
 
-/// Returns the names by which [`list_owners`] refers to an object.
-pub(super) fn list_identities(key: &ObjectKey<'_>, value: &Value) -> [String; 2] {
-    [
-        object::text(value, "uid").to_owned(),
-        format!("{}/{}/{}", key.resource(), key.namespace, key.name),
-    ]
+/// Returns the resources whose controllers adopt such an object if it has no owner.
+pub(super) fn list_adopters(key: &ObjectKey<'_>) -> &'static [&'static str] {
+    match key.built_in.map(|resource| resource.plural()) {
+        Some("replicasets") => &["deployments"],
+        Some("controllerrevisions") => &["statefulsets", "daemonsets"],
+        _ => &[],
+    }
 }
 
-/// Names the objects whose deletion takes an object along, with or without an owner reference.
+/// Returns the names by which [`list_owners`] refers to an object. The first is its UID.
+pub(super) fn list_identities(key: &ObjectKey<'_>, value: &Value) -> Vec<String> {
+    let ObjectKey { namespace, name, .. } = key;
+    let templates =
+        items(value, "spec.volumeClaimTemplates").iter().filter(|_| key.is("statefulsets"));
+    let claims =
+        templates.map(|it| format!("claims {namespace}/{}-{name}", object::text(it, "name")));
+    let own =
+        [object::text(value, "uid").to_owned(), format!("{}/{namespace}/{name}", key.resource())];
+    own.into_iter().chain(claims).collect()
+}
+
+/// Names the objects whose deletion takes an object along, with or without an owner reference. A
+/// claim also belongs to the StatefulSet that would replace it with an empty one.
 pub(super) fn list_owners(key: &ObjectKey<'_>, value: &Value) -> Vec<String> {
     let ObjectKey { namespace, name, .. } = key;
     let account = value["metadata"]["annotations"]["kubernetes.io/service-account.uid"].as_str();
     let definition =
         || format!("customresourcedefinitions.apiextensions.k8s.io//{}", key.resource());
+    let claims = name.rsplit_once('-').filter(|_| key.is("persistentvolumeclaims"));
     let implied = [
+        claims.map(|(prefix, _)| format!("claims {namespace}/{prefix}")),
         (!namespace.is_empty()).then(|| format!("namespaces//{namespace}")),
         key.built_in.is_none().then(definition),
         key.is("endpoints").then(|| format!("services/{namespace}/{name}")),
@@ -91,15 +110,6 @@ pub(super) fn list_owners(key: &ObjectKey<'_>, value: &Value) -> Vec<String> {
     let named =
         items(value, "metadata.ownerReferences").iter().map(|it| text(it, "uid").to_owned());
     named.chain(implied.into_iter().flatten()).filter(|it| !it.is_empty()).collect()
-}
-
-/// Returns whether an object is a StatefulSet that would create this claim.
-pub(super) fn creates_claim(key: &ObjectKey<'_>, value: &Value, claim: &ObjectKey<'_>) -> bool {
-    let prefix = claim.name.rsplit_once('-').map_or("", |it| it.0);
-    let mut templates = items(value, "spec.volumeClaimTemplates").iter();
-    claim.is("persistentvolumeclaims")
-        && claim.namespace == key.namespace
-        && templates.any(|it| format!("{}-{}", object::text(it, "name"), key.name) == prefix)
 }
 
 /// Returns a patch with the settings of an object that a controller creates in every new namespace.
@@ -122,14 +132,21 @@ pub(super) fn describe_kept(key: &ObjectKey<'_>) -> &'static str {
     }
 }
 
+/// Returns whether an undeletion waits until a dependent is gone. A Job would count the pods that
+/// are still being deleted as failures.
+pub(super) fn must_be_gone(key: &ObjectKey<'_>, value: &Value) -> bool {
+    find_reason_to_skip(key, value).is_none()
+        || items(value, "metadata.ownerReferences").iter().any(|owner| owner["kind"] == "Job")
+}
+
 pub(super) fn find_reason_to_skip(key: &ObjectKey<'_>, value: &Value) -> Option<&'static str> {
-    let has_controller =
-        items(value, "metadata.ownerReferences").iter().any(|it| it["controller"] == true);
     match key.built_in?.plural() {
         "pods" if matches!(text(value, "status.phase"), "Succeeded" | "Failed") => {
             Some("it had finished, and would run again")
         }
-        "pods" | "endpointslices" if has_controller => Some("its controller creates it again"),
+        "pods" | "endpointslices" if has_controller(value) => {
+            Some("its controller creates it again")
+        }
         "configmaps" if key.name == "kube-root-ca.crt" => Some("its controller creates it again"),
         "endpoints"
             if value["metadata"]["labels"]["endpoints.kubernetes.io/managed-by"].is_string() =>
@@ -164,7 +181,8 @@ pub(super) async fn prepare(
         Some("persistentvolumeclaims") => return prepare_claim(registry, value).await,
         Some("pods") => {
             // A kubelet does not start a UID again that it has stopped.
-            remove(&mut value["metadata"], &["uid"]);
+            value["metadata"]["uid"] = registry.seams().uid().into();
+            value["metadata"]["creationTimestamp"] = registry.seams().now_text().into();
             remove(&mut value["spec"], &["nodeName", "ephemeralContainers"]);
             "it starts as a new pod, without its former files and logs"
         }
@@ -173,14 +191,24 @@ pub(super) async fn prepare(
                 .iter()
                 .any(|it| matches!(text(it, "type"), "Complete" | "Failed")) =>
         {
-            // The time in which it was deleted must not count against its deadline.
-            remove(&mut value["status"], &["startTime"]);
+            // The time in which it was deleted must not count against its deadline. Kubernetes'
+            // controller writes a new start time only together with a count that has changed.
+            remove(&mut value["status"], &["startTime", "active", "ready", "terminating"]);
+            uncount_orphans(registry, key, value).await?;
             "this version had not finished, so it runs again"
         }
         Some("jobs") if !value["spec"]["ttlSecondsAfterFinished"].is_null() => {
             "it is deleted again if its ttlSecondsAfterFinished is over"
         }
+        Some("jobs") if has_controller(value) => {
+            "it is deleted again if it exceeds its owner's history limit"
+        }
         Some("serviceaccounts") => "its unexpired tokens work again",
+        // A dry run does not notice that an address is taken.
+        Some("services") if has_taken_address(registry, value).await? => {
+            remove(&mut value["spec"], &["clusterIP", "clusterIPs"]);
+            "it has a new cluster IP"
+        }
         Some("services") if text(value, "spec.type") == "LoadBalancer" => {
             "its external address may change"
         }
@@ -190,6 +218,47 @@ pub(super) async fn prepare(
         _ => "",
     };
     Ok(note.to_owned())
+}
+
+async fn has_taken_address(registry: &Registry, service: &Value) -> Result<bool, Status> {
+    let Some(addresses) = registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
+        return Ok(false);
+    };
+    for address in items(service, "spec.clusterIPs").iter().filter_map(Value::as_str) {
+        if registry.get_latest(&addresses, "", address).await?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Takes the pods that a Job has left behind out of its counts. It adopts and counts them again.
+async fn uncount_orphans(
+    registry: &Registry,
+    key: &ObjectKey<'_>,
+    job: &mut Value,
+) -> Result<(), Status> {
+    let pods = registry.list_cached(("", "v1", "pods"), Some(key.namespace)).await?;
+    let is_orphan =
+        |pod: &&Value| selects(job, pod) && !has_controller(pod) && !object::is_deleting(pod);
+    let phases = Vec::from_iter(pods.iter().filter(is_orphan).map(|pod| text(pod, "status.phase")));
+    for (field, phase) in [("succeeded", "Succeeded"), ("failed", "Failed")] {
+        let orphans = phases.iter().filter(|it| **it == phase).count() as u64;
+        if let Some(count) = job["status"][field].as_u64() {
+            job["status"][field] = count.saturating_sub(orphans).into();
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the selector of a workload matches an object's labels.
+pub(super) fn selects(workload: &Value, value: &Value) -> bool {
+    LabelSelector::from_object(&workload["spec"]["selector"])
+        .is_ok_and(|selector| selector.matches(&value["metadata"]["labels"]))
+}
+
+fn has_controller(value: &Value) -> bool {
+    items(value, "metadata.ownerReferences").iter().any(|it| it["controller"] == true)
 }
 
 async fn prepare_claim(registry: &Registry, claim: &mut Value) -> Result<String, Status> {
@@ -222,6 +291,12 @@ async fn prepare_claim(registry: &Registry, claim: &mut Value) -> Result<String,
     let Some(note) = loss else {
         // The claim is bound again, in case the volume's reference to it was cleared.
         remove(&mut claim["metadata"]["annotations"], &["pv.kubernetes.io/bind-completed"]);
+        // Admission would give a claim without a class today's default, which its volume lacks.
+        if text(claim, "spec.storageClassName").is_empty()
+            && claim["metadata"]["annotations"]["volume.beta.kubernetes.io/storage-class"].is_null()
+        {
+            claim["spec"]["storageClassName"] = "".into();
+        }
         return Ok(format!("it gets the volume {name} back, with its contents"));
     };
     if let Some(annotations) = claim["metadata"]["annotations"].as_object_mut() {

@@ -6,6 +6,7 @@
 //! exceptions: objects that precede their owners, and the new `default` ServiceAccount of a
 //! restored namespace, which gets the former settings.
 
+mod collector;
 mod create;
 mod kinds;
 mod plan;
@@ -48,6 +49,7 @@ impl PastReader<'_> {
         let mut undeletion =
             Undeletion::new(self, &journal, &deletion.key, &candidates, request.dry_run);
         let (mut results, mut notes, mut is_partial) = (Vec::new(), journal.notes.clone(), false);
+        notes.extend(self.check_collector(&candidates, request.dry_run).await?);
         for candidate in &candidates {
             let key = candidate.key;
             if self.check_shown(&key, named.as_deref()).await.is_err() {

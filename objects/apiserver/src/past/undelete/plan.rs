@@ -47,10 +47,10 @@ pub(super) struct Candidate<'a> {
     /// The versions of the key after the deletion.
     later: &'a [KeyVersion],
     /// The time at which it was gone, or `None` while it is terminating.
-    gone_ms: Option<i64>,
-    is_skipped: bool,
+    pub(super) gone_ms: Option<i64>,
+    must_be_gone: bool,
     /// The first one is the UID.
-    pub(super) identities: [String; 2],
+    pub(super) identities: Vec<String>,
     pub(super) owners: Vec<String>,
     precedes_owners: bool,
 }
@@ -121,7 +121,7 @@ impl PastReader<'_> {
             let is_recent =
                 |it: &Candidate<'_>| it.gone_ms.is_none_or(|ms| ms.abs_diff(now_ms) < QUIET_MS);
             let Some(Candidate { key, .. }) =
-                all.iter().rfind(|it| !it.is_skipped && is_recent(it))
+                all.iter().rfind(|it| it.must_be_gone && is_recent(it))
             else {
                 return Ok(journal);
             };
@@ -234,11 +234,13 @@ impl PastReader<'_> {
             version,
             later: life.get(end + 1..).unwrap_or_default(),
             gone_ms: gone.map(|it| it.time_ms),
-            is_skipped: kinds::find_reason_to_skip(&key, &last).is_some(),
+            must_be_gone: kinds::must_be_gone(&key, &last),
             identities: kinds::list_identities(&key, &last),
             // An object that was orphaned first was not taken along by its owner.
             owners: kinds::list_owners(&key, &last),
-            precedes_owners: kinds::precedes_owners(&key, &last),
+            precedes_owners: kinds::precedes_owners(&key, &last)
+                || (key.is("persistentvolumeclaims")
+                    && items(&last, "metadata.ownerReferences").is_empty()),
         })
     }
 }
@@ -266,20 +268,21 @@ fn order_with_dependents<'a, 'k>(
             *waiting.entry(at).or_default() += 1;
         }
     }
+    let runs_of = |at: usize| {
+        let owned = dependents.get(&*all[at].identities[0]).into_iter().flatten().copied();
+        let is_run = |it: &usize| kinds::runs_for_owner(&all[*it].key) && all[*it].precedes_owners;
+        owned.filter(is_run).filter(move |_| !kinds::is_container(&all[at].key))
+    };
     let rank = |at: usize, owners: i32| {
         let Candidate { key, precedes_owners, .. } = &all[at];
-        (owners > 0 && (!precedes_owners || kinds::runs_for_owner(key)), kinds::rank(key), at)
+        let place = kinds::rank(key, runs_of(at).next().is_some());
+        (owners > 0 && (!precedes_owners || kinds::runs_for_owner(key)), place, at)
     };
     let mut queue = BTreeSet::from_iter(waiting.iter().map(|(at, owners)| rank(*at, *owners)));
     let (mut order, mut listed) = (Vec::new(), BTreeSet::new());
     while let Some((.., owner)) = queue.pop_first() {
-        let owned = dependents.get(&*all[owner].identities[0]).into_iter().flatten().copied();
-        let runs = owned.filter(|at| {
-            kinds::runs_for_owner(&all[*at].key)
-                && all[*at].precedes_owners
-                && !kinds::is_container(&all[owner].key)
-        });
-        order.extend(runs.chain([owner]).filter(|at| listed.insert(*at)).map(|at| &all[at]));
+        let created = runs_of(owner).chain([owner]);
+        order.extend(created.filter(|at| listed.insert(*at)).map(|at| &all[at]));
         for at in dependents_of(owner) {
             let owners = waiting.entry(at).or_default();
             if queue.remove(&rank(at, *owners)) {

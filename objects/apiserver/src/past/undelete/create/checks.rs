@@ -64,22 +64,28 @@ impl Undeletion<'_> {
         if self.exists(key.key).await? {
             return Err(Obstacle::Exists);
         }
-        let is_needed = |it: &&&Candidate<'_>| {
-            it.owners.iter().any(|uid| uid == object::text(value, "uid"))
-                || kinds::creates_claim(key, value, &it.key)
-        };
+        let identities = kinds::list_identities(key, value);
+        let is_needed = |it: &&&Candidate<'_>| it.owners.iter().any(|it| identities.contains(it));
         if let Some(Candidate { key, .. }) = self.failed.iter().find(is_needed) {
             let name = self.reader.name_dependent(key).await;
             return Err(Obstacle::Skipped(format!(
                 "it would replace {name}, which must exist first"
             )));
         }
-        let is_orphan = key.key == self.named
-            && matches!(
-                self.check_namespace_and_owners(key, value).await,
-                Err(Obstacle::Skipped(_))
-            );
-        let is_detached = is_orphan || kinds::precedes_owners(key, value);
+        let lacks_owners =
+            matches!(self.check_namespace_and_owners(key, value).await, Err(Obstacle::Skipped(_)));
+        let is_detached = match lacks_owners {
+            true => key.key == self.named || kinds::precedes_owners(key, value),
+            // Its other owners may follow.
+            false => kinds::precedes_owners(key, value) && !kinds::runs_for_owner(key),
+        };
+        if is_detached && self.would_be_adopted(key, value).await? {
+            return Err(Obstacle::Skipped(
+                "another workload selects it and would adopt it, so its owner starts with ONLY its \
+                 newest template"
+                    .to_owned(),
+            ));
+        }
         let owners = is_detached.then(|| object::metadata_mut(value).remove("ownerReferences"));
         self.check_namespace_and_owners(key, value).await?;
         let all = ActedOn { namespace: key.namespace, name: "", ..key.acted_on() };
@@ -90,6 +96,22 @@ impl Undeletion<'_> {
             )),
             allowed => Ok(allowed.map(|()| owners.flatten())?),
         }
+    }
+
+    /// Returns whether a live or restored workload would take an object that has no owner yet.
+    async fn would_be_adopted(&self, key: &ObjectKey<'_>, value: &Value) -> Result<bool, Status> {
+        for plural in kinds::list_adopters(key) {
+            let resource = ("apps", "v1", *plural);
+            let live = self.reader.registry.list_cached(resource, Some(key.namespace)).await?;
+            let restored = self
+                .workloads
+                .iter()
+                .filter(|it| it.0.is(plural) && it.0.namespace == key.namespace);
+            if live.iter().chain(restored.map(|it| &it.1)).any(|it| kinds::selects(it, value)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     pub(super) async fn check_namespace_and_owners(

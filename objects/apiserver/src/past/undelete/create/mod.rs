@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::status::{Reason, Status};
-use api_base::tables::read::text;
+use api_base::tables::read::{items, text};
 use archive::{Journal, format_time};
 use registry::{
     CreateOptions, Input, PatchKind, PatchOptions, RequestContext, ServedResource, Target, object,
@@ -55,6 +55,10 @@ pub(super) struct Undeletion<'a> {
     assumed: Arc<HashMap<String, Value>>,
     /// The UIDs of the objects that were restored, or would be.
     restored: HashSet<String>,
+    /// The new UIDs of the pods and claims among them, by their former UIDs.
+    new_uids: HashMap<String, String>,
+    /// The selectors of the workloads among them, which a cache may not show yet.
+    workloads: Vec<(ObjectKey<'a>, Value)>,
     /// The names of the namespace and the definitions among them.
     containers: HashSet<String>,
     /// The objects that were created without their owner references.
@@ -82,6 +86,8 @@ impl<'a> Undeletion<'a> {
             began,
             assumed,
             restored,
+            new_uids: HashMap::new(),
+            workloads: Vec::new(),
             containers,
             unowned,
         }
@@ -142,7 +148,9 @@ impl<'a> Undeletion<'a> {
     /// without them.
     pub(super) async fn attach_to_owners(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        for (key, patch) in &self.unowned {
+        for (key, mut patch) in self.unowned.clone() {
+            self.replace_owner_uids(&mut patch);
+            let (key, patch) = (&key, &patch);
             let attached = match self.check_namespace_and_owners(key, patch).await {
                 Ok(()) if !self.dry_run => self.patch(key, patch).await.map_err(Obstacle::Failed),
                 checked => checked,
@@ -183,14 +191,15 @@ impl<'a> Undeletion<'a> {
         key: &ObjectKey<'a>,
         mut value: Value,
     ) -> Result<String, Obstacle> {
-        let is_named_job = key.is("jobs") && key.key == self.named;
-        if kinds::runs_for_owner(key) && !is_named_job && !self.exists(key.key).await? {
+        self.replace_owner_uids(&mut value);
+        if kinds::runs_for_owner(key) && key.key != self.named && !self.exists(key.key).await? {
             self.check_owners_return(key, &value).await?;
         }
         let owners = self.check_creation(key, &mut value).await?;
         let target = self.find_target(key, &mut value).await;
         // The other objects of a definition that is not served do not wait for it again.
         let target = target.inspect_err(|_| _ = self.containers.remove(&key.resource()))?;
+        let former_uid = object::text(&value, "uid").to_owned();
         let mut notes = vec![kinds::prepare(self.reader.registry, key, &mut value).await?];
         if let Some(target) = target {
             let created = self.create_or_reallocate(key, &target, &mut value, &mut notes);
@@ -206,15 +215,46 @@ impl<'a> Undeletion<'a> {
         if !self.dry_run && key.is("resourcequotas") && !self.wait_for_quota(key).await? {
             notes.push("it is not in force yet, so pods can exceed it".to_owned());
         }
-        self.restored.insert(object::text(&value, "uid").to_owned());
+        let uid = object::text(&value, "uid");
+        self.restored.insert(uid.to_owned());
+        if uid != former_uid {
+            self.new_uids.insert(former_uid, uid.to_owned());
+        }
         if let Some(owners) = owners {
-            self.attach_later(key, object::text(&value, "uid"), &owners);
+            self.attach_later(key, uid, &owners);
+        }
+        if key.group == "apps" && !kinds::runs_for_owner(key) {
+            self.workloads.push((*key, json!({"spec": {"selector": value["spec"]["selector"]}})));
+            self.attach_runs(uid).await;
         }
         if kinds::is_container(key) {
             self.containers.insert(key.name.to_owned());
         }
         notes.retain(|note| !note.is_empty());
         Ok(notes.join("; "))
+    }
+
+    fn replace_owner_uids(&self, value: &mut Value) {
+        let owners = object::metadata_mut(value).get_mut("ownerReferences");
+        for owner in owners.and_then(Value::as_array_mut).into_iter().flatten() {
+            if let Some(uid) = self.new_uids.get(text(owner, "uid")) {
+                owner["uid"] = uid.as_str().into();
+            }
+        }
+    }
+
+    /// Attaches the steps of a rollout at once, so that the next workload cannot adopt them. A
+    /// failed patch is repeated at the end.
+    async fn attach_runs(&mut self, owner: &str) {
+        let is_run = |(key, patch): &mut (ObjectKey<'_>, Value)| {
+            kinds::runs_for_owner(key)
+                && items(patch, "metadata.ownerReferences").iter().all(|it| it["uid"] == owner)
+        };
+        for (key, patch) in Vec::from_iter(self.unowned.extract_if(.., is_run)) {
+            if !self.dry_run && self.patch(&key, &patch).await.is_err() {
+                self.unowned.push((key, patch));
+            }
+        }
     }
 
     /// Runs a dry run, and returns a note unless it passes. Its rejection is certain only for the
@@ -268,9 +308,8 @@ impl<'a> Undeletion<'a> {
     }
 
     async fn create(&self, target: &Target, value: &Value, dry_run: bool) -> Result<(), Status> {
-        let undeleted = (!object::text(value, "uid").is_empty()).then(|| Arc::new(value.clone()));
         let context = RequestContext {
-            undeleted,
+            undeleted: Some(Arc::new(value.clone())),
             assumed: Some(Arc::clone(&self.assumed)),
             options: Arc::new(if dry_run { json!({"dryRun": ["All"]}) } else { json!({}) }),
             ..self.reader.context.clone()

@@ -1,0 +1,59 @@
+//! Keeps an undeletion away from a garbage collector that remembers the deleted UIDs.
+//!
+//! Compat: kube-controller-manager never removes a UID from its `absentOwnerCache`. It would delete
+//! the live dependents of an undeleted owner, at once or days later. A restart empties that cache.
+
+use api_base::status::{Reason, Status};
+use api_base::tables::read::{items, text};
+use schema::Value;
+
+use super::super::PastReader;
+use super::plan::Candidate;
+
+/// The name of the Lease, and of the field manager of Kubernetes' program.
+const MANAGER: &str = "kube-controller-manager";
+const ADVICE: &str = "its garbage collector remembers the deleted UIDs, and would delete the \
+    restored objects again";
+
+impl PastReader<'_> {
+    /// Rejects an undeletion if Kubernetes' controller manager has led since before the deletion.
+    /// Returns a note instead for a preview, and if no Lease shows which controllers run.
+    pub(super) async fn check_collector(
+        &self,
+        candidates: &[Candidate<'_>],
+        dry_run: bool,
+    ) -> Result<Option<String>, Status> {
+        if matches!(candidates, [only] if only.key.is("configmaps") || only.key.is("secrets")) {
+            return Ok(None);
+        }
+        let lease = match self.registry.resource("coordination.k8s.io", "v1", "leases") {
+            Some(leases) => self.registry.get_latest(&leases, "kube-system", MANAGER).await?,
+            None => None,
+        };
+        let Some(lease) = lease.map(|it| it.value).filter(is_held) else {
+            let note =
+                format!("if {MANAGER} runs without leader election, restart it first: {ADVICE}");
+            return Ok(dry_run.then_some(note));
+        };
+        let is_kubernetes = items(&lease, "metadata.managedFields").iter().any(|it| {
+            it["manager"] == MANAGER && it["fieldsV1"]["f:spec"]["f:renewTime"].is_object()
+        });
+        let gone_ms = candidates.iter().filter_map(|it| it.gone_ms).max();
+        if !is_kubernetes || read_time_ms(&lease, "spec.acquireTime") > gone_ms {
+            return Ok(None);
+        }
+        let text =
+            format!("restart the leading {MANAGER} first, and wait for its successor: {ADVICE}");
+        if dry_run { Ok(Some(text)) } else { Err(Status::plain(409, Reason::Conflict, text)) }
+    }
+}
+
+fn is_held(lease: &Value) -> bool {
+    let duration_ms = lease["spec"]["leaseDurationSeconds"].as_i64().unwrap_or(0) * 1000;
+    !text(lease, "spec.holderIdentity").is_empty()
+        && read_time_ms(lease, "spec.renewTime") > Some(archive::now_ms() - duration_ms)
+}
+
+fn read_time_ms(lease: &Value, path: &'static str) -> Option<i64> {
+    text(lease, path).parse().ok().map(jiff::Timestamp::as_millisecond)
+}
