@@ -211,6 +211,8 @@ mod tests {
     use proto::archive::{Position, TimelineHead};
 
     use super::*;
+    use crate::ArchiveUrl;
+    use crate::format::{SnapshotChecksum, file_path, new_timeline_name};
 
     /// Takes the origin, the beginning and the end in minutes before `now_ms`.
     fn timeline(now_ms: i64, minutes: [i64; 3]) -> Timeline {
@@ -223,6 +225,23 @@ mod tests {
             changes: Vec::new(),
             checksums: Vec::new(),
             has_keys: false,
+        }
+    }
+
+    #[test]
+    fn a_repaired_snapshot_no_longer_counts_as_altered() {
+        let folder = tempfile::tempdir().unwrap();
+        let bucket = Bucket::open(&ArchiveUrl::Folder(folder.path().to_owned())).unwrap();
+        let (name, position) = (new_timeline_name(), Position { index: 1, ..Position::default() });
+        let fill = |output: &mut dyn std::io::Write| Ok(output.write_all(b"right")?);
+        let checksum = SnapshotChecksum::measure(position, &mut std::io::sink(), fill).unwrap();
+        bucket.put(&checksum.path(&name), Vec::new()).unwrap();
+        let path = file_path(&name, SNAPSHOTS, position);
+        let mut pruner = Pruner { altered: vec![path.clone()], ..Pruner::default() };
+        for (content, count) in [("wrong", 1), ("right", 0)] {
+            bucket.put(&path, content.into()).unwrap();
+            pruner.check_altered(&bucket, &Timeline::list_all(&bucket).unwrap()).unwrap();
+            assert_eq!(pruner.altered.len(), count);
         }
     }
 

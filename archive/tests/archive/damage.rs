@@ -14,8 +14,10 @@ fn list_damage(whole: &[u8], other: &[u8]) -> Vec<Option<Vec<u8>>> {
     let flip = |at: usize| [&whole[..at], &[whole[at] ^ 4], &whole[at + 1..]].concat();
     let (middle, last) = (whole.len() - 30, whole.len() - 1);
     let cut = [0, 9, middle, last].map(|end| whole[..end].to_vec());
-    let others = [[whole, b"x"].concat(), other.to_vec()];
-    [0, 100, middle, last]
+    // The header of an encrypted snapshot stays valid base64, and looks like one for another key.
+    let other_key = [&whole[..100], if whole[100] == b'A' { b"B" } else { b"A" }, &whole[101..]];
+    let others = [[whole, b"x"].concat(), other.to_vec(), other_key.concat()];
+    [0, middle, last]
         .map(flip)
         .into_iter()
         .chain(cut)

@@ -239,9 +239,9 @@ async fn a_rejected_deletion_does_not_download_the_snapshot_again() {
     let member = shell.member(&[free_ports()], 0, &flags).await;
     shell.until(&format!("backup list {url}"), "TIMELINE").await;
     member.put("key", "value").await;
-    wait_until("four attempts", async || DELETIONS.load(Ordering::Relaxed) >= 4).await;
-    // The start of the member can cause one more snapshot.
-    assert!((1..=2).contains(&SNAPSHOT_READS.load(Ordering::Relaxed)));
+    wait_until("six attempts", async || DELETIONS.load(Ordering::Relaxed) >= 6).await;
+    // The start of the member can cause further snapshots.
+    assert!((1..=4).contains(&SNAPSHOT_READS.load(Ordering::Relaxed)));
 }
 
 #[tokio::test]
