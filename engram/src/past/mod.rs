@@ -163,8 +163,7 @@ impl PastClient {
             help::print_stdout("Nothing is left to restore.\n");
         } else if flags.confirm.ask()? {
             let done = call(("revision", result.revision.clone())).await;
-            let done =
-                done.context("some objects may be restored; it is safe to repeat the command")?;
+            let done = done.context("the undeletion has not finished, and is safe to repeat")?;
             help::print_stdout(&print::outcome(&result, &done));
             result = done;
         }

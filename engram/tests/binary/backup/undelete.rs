@@ -282,7 +282,14 @@ async fn an_undeletion_waits_for_a_restart_of_kubernetes_own_garbage_collector()
     kubectl.until("get namespaces", "kube-system").await;
     kubectl.until("create serviceaccount ci", "created").await;
     kubectl.ok("create configmap settings").await;
-    kubectl.ok("delete serviceaccount/ci configmap/settings").await;
+    let uid = kubectl.ok("get serviceaccount ci -o jsonpath={.metadata.uid}").await;
+    let pod = format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: slow, finalizers: [example.com/hold],
+        ownerReferences: [{{apiVersion: v1, kind: ServiceAccount, name: ci, uid: {uid},
+        controller: true}}]}}, spec: {{serviceAccountName: ci, containers: [{{name: a, image: a}}]}}}}"
+    );
+    wait_until("the pod", async || kubectl.apply(&pod).await.0 == 0).await;
+    kubectl.ok("delete serviceaccount/ci configmap/settings pod/slow --wait=false").await;
     let undelete = |rest| format!("past undelete --kubeconfig=api/admin.kubeconfig {rest}");
     assert_lines(&shell.ok(&undelete("sa/ci --dry-run")).await, &["without leader election"]);
 
@@ -296,9 +303,12 @@ async fn an_undeletion_waits_for_a_restart_of_kubernetes_own_garbage_collector()
         let lease = "-n kube-system lease/kube-controller-manager";
         kubectl.ok(&format!("patch {lease} --field-manager={manager} -p {patch}")).await;
     };
-    lead("engram", 2020, 2100).await;
+    lead("unknown", 2020, 2100).await;
     assert!(!shell.ok(&undelete("sa/ci --dry-run")).await.contains("restart"));
-    lead("kube-controller-manager", 2020, 2101).await;
+    lead("k3s", 2099, 2101).await;
+    shell.fails(&undelete("sa/ci --yes"), "wait until pods/slow is gone").await;
+    kubectl.ok(r#"patch pod slow --type=merge -p {"metadata":{"finalizers":null}}"#).await;
+    lead("k3s", 2020, 2101).await;
     shell.fails(&undelete("sa/ci --yes"), "restart the leading kube-controller-manager").await;
     shell.ok(&undelete("configmap/settings --yes")).await;
     lead("kube-controller-manager", 2099, 2102).await;

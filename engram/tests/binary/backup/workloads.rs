@@ -256,11 +256,14 @@ async fn a_stateful_set_brings_back_the_claims_that_were_deleted_after_it() {
     create_volume(&kubectl).await;
     let fields = format!("volumeClaimTemplates: [{{metadata: {{name: data}}, spec: {CLAIM}}}]");
     create_set(&kubectl, &fields).await;
-    kubectl.ok("delete statefulset/db pvc/data-db-0").await;
+    let kind = "apiVersion: v1, kind: PersistentVolumeClaim";
+    apply(&kubectl, &format!("{{{kind}, metadata: {{name: data-db-old}}, spec: {CLAIM}}}")).await;
+    kubectl.ok("delete statefulset/db pvc/data-db-0 pvc/data-db-old").await;
     assert_lines(
         &shell.ok("past undelete statefulset/db --yes").await,
         &["restore*claims/data-db-0*with its contents", "restore*statefulsets"],
     );
+    assert!(!kubectl.ok("get pvc").await.contains("data-db-old"));
     kubectl.ok("rollout status statefulset/db").await;
 }
 
@@ -284,6 +287,7 @@ async fn a_job_counts_neither_its_orphans_twice_nor_its_deleted_pods_as_failed()
     kubectl.until(&finished, "[j]").await;
     let uncounted = "get job j -o jsonpath=[{.status.uncountedTerminatedPods.succeeded}]";
     kubectl.until(uncounted, "[]").await;
+    kubectl.until(counts, ",1]").await;
     assert_eq!(kubectl.ok(counts).await, "[1,1]");
 
     let hold = r#"{"metadata":{"finalizers":["example.com/hold"]}}"#;

@@ -10,8 +10,11 @@ use schema::Value;
 use super::super::PastReader;
 use super::plan::Candidate;
 
-/// The name of the Lease, and of the field manager of Kubernetes' program.
+/// The name of the program, and of its Lease.
 const MANAGER: &str = "kube-controller-manager";
+/// The field manager of Engram's controllers, which send no `User-Agent`. That of Kubernetes'
+/// program is the name of its file, which varies.
+const OWN_FIELD_MANAGER: &str = "unknown";
 const ADVICE: &str = "its garbage collector remembers the deleted UIDs, and would delete the \
     restored objects again";
 
@@ -35,15 +38,23 @@ impl PastReader<'_> {
                 format!("if {MANAGER} runs without leader election, restart it first: {ADVICE}");
             return Ok(dry_run.then_some(note));
         };
-        let is_kubernetes = items(&lease, "metadata.managedFields").iter().any(|it| {
-            it["manager"] == MANAGER && it["fieldsV1"]["f:spec"]["f:renewTime"].is_object()
+        let is_own = items(&lease, "metadata.managedFields").iter().any(|it| {
+            it["manager"] == OWN_FIELD_MANAGER
+                && it["fieldsV1"]["f:spec"]["f:renewTime"].is_object()
         });
-        let gone_ms = candidates.iter().filter_map(|it| it.gone_ms).max();
-        if !is_kubernetes || read_time_ms(&lease, "spec.acquireTime") > gone_ms {
+        // A dependent that is still terminating puts its owner into the successor's cache too.
+        let Some(last) = candidates.iter().max_by_key(|it| it.gone_ms.unwrap_or(i64::MAX)) else {
             return Ok(None);
-        }
-        let text =
-            format!("restart the leading {MANAGER} first, and wait for its successor: {ADVICE}");
+        };
+        let first_step = match last.gone_ms {
+            _ if is_own => return Ok(None),
+            Some(_) if read_time_ms(&lease, "spec.acquireTime") > last.gone_ms => return Ok(None),
+            Some(_) => String::new(),
+            None => format!("wait until {} is gone, then ", self.name_dependent(&last.key).await),
+        };
+        let text = format!(
+            "{first_step}restart the leading {MANAGER} and wait for its successor: {ADVICE}"
+        );
         if dry_run { Ok(Some(text)) } else { Err(Status::plain(409, Reason::Conflict, text)) }
     }
 }

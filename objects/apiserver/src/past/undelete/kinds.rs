@@ -99,7 +99,9 @@ pub(super) fn list_owners(key: &ObjectKey<'_>, value: &Value) -> Vec<String> {
     let account = value["metadata"]["annotations"]["kubernetes.io/service-account.uid"].as_str();
     let definition =
         || format!("customresourcedefinitions.apiextensions.k8s.io//{}", key.resource());
-    let claims = name.rsplit_once('-').filter(|_| key.is("persistentvolumeclaims"));
+    let claims = name
+        .rsplit_once('-')
+        .filter(|(_, ordinal)| key.is("persistentvolumeclaims") && ordinal.parse::<u32>().is_ok());
     let implied = [
         claims.map(|(prefix, _)| format!("claims {namespace}/{prefix}")),
         (!namespace.is_empty()).then(|| format!("namespaces//{namespace}")),

@@ -80,11 +80,11 @@ impl Undeletion<'_> {
             false => kinds::precedes_owners(key, value) && !kinds::runs_for_owner(key),
         };
         if is_detached && self.would_be_adopted(key, value).await? {
-            return Err(Obstacle::Skipped(
-                "another workload selects it and would adopt it, so its owner starts with ONLY its \
-                 newest template"
-                    .to_owned(),
-            ));
+            let paused =
+                if key.is("replicasets") { ", and has no pods while it is paused" } else { "" };
+            return Err(Obstacle::Skipped(format!(
+                "another workload would adopt it, so its owner gets ONLY its newest template{paused}"
+            )));
         }
         let owners = is_detached.then(|| object::metadata_mut(value).remove("ownerReferences"));
         self.check_namespace_and_owners(key, value).await?;
