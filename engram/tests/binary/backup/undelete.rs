@@ -286,7 +286,8 @@ async fn an_undeletion_waits_for_a_restart_of_kubernetes_own_garbage_collector()
     let pod = format!(
         "{{apiVersion: v1, kind: Pod, metadata: {{name: slow, finalizers: [example.com/hold],
         ownerReferences: [{{apiVersion: v1, kind: ServiceAccount, name: ci, uid: {uid},
-        controller: true}}]}}, spec: {{serviceAccountName: ci, containers: [{{name: a, image: a}}]}}}}"
+        controller: true}}]}},
+        spec: {{serviceAccountName: ci, containers: [{{name: a, image: a}}]}}}}"
     );
     wait_until("the pod", async || kubectl.apply(&pod).await.0 == 0).await;
     kubectl.ok("delete serviceaccount/ci configmap/settings pod/slow --wait=false").await;
