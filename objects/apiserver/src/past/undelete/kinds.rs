@@ -240,9 +240,16 @@ async fn uncount_orphans(
     key: &ObjectKey<'_>,
     job: &mut Value,
 ) -> Result<(), Status> {
+    if job["status"]["succeeded"].is_null() && job["status"]["failed"].is_null() {
+        return Ok(());
+    }
+    let selector = read_selector(job);
     let pods = registry.list_cached(("", "v1", "pods"), Some(key.namespace)).await?;
-    let is_orphan =
-        |pod: &&Value| selects(job, pod) && !has_controller(pod) && !object::is_deleting(pod);
+    let is_orphan = |pod: &&Value| {
+        selector.matches(&pod["metadata"]["labels"])
+            && !has_controller(pod)
+            && !object::is_deleting(pod)
+    };
     let phases = Vec::from_iter(pods.iter().filter(is_orphan).map(|pod| text(pod, "status.phase")));
     for (field, phase) in [("succeeded", "Succeeded"), ("failed", "Failed")] {
         let orphans = phases.iter().filter(|it| **it == phase).count() as u64;
@@ -253,10 +260,9 @@ async fn uncount_orphans(
     Ok(())
 }
 
-/// Returns whether the selector of a workload matches an object's labels.
-pub(super) fn selects(workload: &Value, value: &Value) -> bool {
-    LabelSelector::from_object(&workload["spec"]["selector"])
-        .is_ok_and(|selector| selector.matches(&value["metadata"]["labels"]))
+/// Returns the selector of a workload. An invalid selector matches nothing.
+pub(super) fn read_selector(workload: &Value) -> LabelSelector {
+    LabelSelector::from_object(&workload["spec"]["selector"]).unwrap_or(LabelSelector::nothing())
 }
 
 fn has_controller(value: &Value) -> bool {

@@ -72,14 +72,15 @@ impl Undeletion<'_> {
                 "it would replace {name}, which must exist first"
             )));
         }
-        let lacks_owners =
-            matches!(self.check_namespace_and_owners(key, value).await, Err(Obstacle::Skipped(_)));
-        let is_detached = match lacks_owners {
-            true => key.key == self.named || kinds::precedes_owners(key, value),
-            // Its other owners may follow.
-            false => kinds::precedes_owners(key, value) && !kinds::runs_for_owner(key),
-        };
-        if is_detached && self.would_be_adopted(key, value).await? {
+        let precedes_owners = kinds::precedes_owners(key, value);
+        // A run keeps an owner that exists. Other objects may have further owners that follow.
+        let is_detached = (precedes_owners && !kinds::runs_for_owner(key))
+            || ((precedes_owners || key.key == self.named)
+                && matches!(
+                    self.check_namespace_and_owners(key, value).await,
+                    Err(Obstacle::Skipped(_))
+                ));
+        if is_detached && self.would_be_adopted(key, value) {
             let paused =
                 if key.is("replicasets") { ", and has no pods while it is paused" } else { "" };
             return Err(Obstacle::Skipped(format!(
@@ -98,20 +99,29 @@ impl Undeletion<'_> {
         }
     }
 
-    /// Returns whether a live or restored workload would take an object that has no owner yet.
-    async fn would_be_adopted(&self, key: &ObjectKey<'_>, value: &Value) -> Result<bool, Status> {
+    /// Reads the selectors of the live workloads that can adopt an object, once per namespace.
+    pub(super) async fn read_selectors(&mut self, key: &ObjectKey<'_>) -> Result<(), Status> {
         for plural in kinds::list_adopters(key) {
-            let resource = ("apps", "v1", *plural);
-            let live = self.reader.registry.list_cached(resource, Some(key.namespace)).await?;
-            let restored = self
-                .workloads
-                .iter()
-                .filter(|it| it.0.is(plural) && it.0.namespace == key.namespace);
-            if live.iter().chain(restored.map(|it| &it.1)).any(|it| kinds::selects(it, value)) {
-                return Ok(true);
+            let scope = (plural.to_string(), key.namespace.to_owned());
+            if !self.listed.contains(&scope) {
+                let resource = ("apps", "v1", *plural);
+                let live = self.reader.registry.list_cached(resource, Some(key.namespace)).await?;
+                self.listed.insert(scope.clone());
+                self.selectors
+                    .entry(scope)
+                    .or_default()
+                    .extend(live.iter().map(kinds::read_selector));
             }
         }
-        Ok(false)
+        Ok(())
+    }
+
+    /// Returns whether a live or restored workload would take an object that has no owner yet.
+    fn would_be_adopted(&self, key: &ObjectKey<'_>, value: &Value) -> bool {
+        let scopes =
+            kinds::list_adopters(key).iter().map(|it| (it.to_string(), key.namespace.to_owned()));
+        let mut selectors = scopes.filter_map(|scope| self.selectors.get(&scope)).flatten();
+        selectors.any(|selector| selector.matches(&value["metadata"]["labels"]))
     }
 
     pub(super) async fn check_namespace_and_owners(

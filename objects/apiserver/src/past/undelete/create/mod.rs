@@ -15,6 +15,7 @@ use registry::{
 use schema::Value;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
+use values::selector::LabelSelector;
 
 use super::super::keys::ObjectKey;
 use super::super::{PastReader, require};
@@ -57,12 +58,14 @@ pub(super) struct Undeletion<'a> {
     restored: HashSet<String>,
     /// The new UIDs of the pods and claims among them, by their former UIDs.
     new_uids: HashMap<String, String>,
-    /// The selectors of the workloads among them, which a cache may not show yet.
-    workloads: Vec<(ObjectKey<'a>, Value)>,
     /// The names of the namespace and the definitions among them.
     containers: HashSet<String>,
     /// The objects that were created without their owner references.
     unowned: Vec<(ObjectKey<'a>, Value)>,
+    /// The selectors of live and restored workloads, by resource and namespace.
+    selectors: HashMap<(String, String), Vec<LabelSelector>>,
+    /// The resources and namespaces whose live workloads are among the selectors.
+    listed: HashSet<(String, String)>,
 }
 
 impl<'a> Undeletion<'a> {
@@ -87,9 +90,10 @@ impl<'a> Undeletion<'a> {
             assumed,
             restored,
             new_uids: HashMap::new(),
-            workloads: Vec::new(),
             containers,
             unowned,
+            selectors: HashMap::new(),
+            listed: HashSet::new(),
         }
     }
 
@@ -195,6 +199,7 @@ impl<'a> Undeletion<'a> {
         if kinds::runs_for_owner(key) && key.key != self.named && !self.exists(key.key).await? {
             self.check_owners_return(key, &value).await?;
         }
+        self.read_selectors(key).await?;
         let owners = self.check_creation(key, &mut value).await?;
         let target = self.find_target(key, &mut value).await;
         // The other objects of a definition that is not served do not wait for it again.
@@ -224,7 +229,8 @@ impl<'a> Undeletion<'a> {
             self.attach_later(key, uid, &owners);
         }
         if key.group == "apps" && !kinds::runs_for_owner(key) {
-            self.workloads.push((*key, json!({"spec": {"selector": value["spec"]["selector"]}})));
+            let scope = (key.plural.to_owned(), key.namespace.to_owned());
+            self.selectors.entry(scope).or_default().push(kinds::read_selector(&value));
             self.attach_runs(uid).await;
         }
         if kinds::is_container(key) {
