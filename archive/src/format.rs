@@ -18,6 +18,7 @@ pub(crate) const RECORD_BYTES: usize = 256;
 const CHECKED_BYTES: usize = RECORD_BYTES - 32;
 
 pub(crate) const HEAD: &str = "head";
+pub(crate) const CLOCK: &str = "clock";
 pub(crate) const KEYS: &str = "keys";
 pub(crate) const CHANGES: &str = "changes";
 pub(crate) const SNAPSHOTS: &str = "snapshots";

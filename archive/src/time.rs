@@ -3,6 +3,9 @@
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
 
+/// How far a time may be ahead of this machine's clock.
+const CLOCK_SKEW_MS: i64 = 60_000;
+
 /// A text that names no time.
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -14,6 +17,11 @@ pub struct InvalidTime(String);
 /// Returns the current time.
 pub fn now_ms() -> i64 {
     Timestamp::now().as_millisecond()
+}
+
+/// Returns whether a time has not come yet, even by a clock that is slightly ahead.
+pub(crate) fn is_in_future(time_ms: i64) -> bool {
+    time_ms > now_ms() + CLOCK_SKEW_MS
 }
 
 /// Formats a time in UTC, so that [`parse_time`] returns it exactly.

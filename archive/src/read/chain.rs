@@ -40,31 +40,35 @@ impl<'a> ChangeReader<'a> {
         Self { archive, timeline: timeline.clone(), position, prefetched: BTreeMap::new(), report }
     }
 
-    /// Visits the changes up to a target, or up to the end of the timeline.
+    /// Visits the changes up to a target, or up to the end of the timeline. The changes up to
+    /// `index_min` are visited even if their times are after the target.
     pub(super) fn read_until(
         &mut self,
         target: Target,
+        index_min: u64,
         visit: &mut dyn FnMut(Change) -> Result<()>,
     ) -> Result<()> {
         // The end of a damaged last file is unknown, but its name shows that more was written.
         let last = self.timeline.changes.last().map_or(0, |file| file.position.index + 1);
         let end_index = self.timeline.end.index.max(last);
+        let includes = |it: Position| it.index <= index_min || target.includes(it);
+        let is_reached_at = |it: Position| it.index >= index_min && target.is_reached_at(it);
         while self.position.index < end_index {
             let (end, changes) = match self.read_next() {
-                Err(error) if error.is_damage() && target.is_reached_at(self.position) => break,
+                Err(error) if error.is_damage() && is_reached_at(self.position) => break,
                 read => read.map_err(|error| error.with_last_point(self.position))?,
             };
             let visited = self.position.index;
             for change in changes.into_iter().filter(|change| change.index > visited) {
                 let Change { index, revision, time_ms, .. } = change;
                 let position = Position { index, revision, time_ms, digest: 0 };
-                if !target.includes(position) {
+                if !includes(position) {
                     return Ok(());
                 }
                 self.position = position;
                 visit(change)?;
             }
-            if !target.includes(end) {
+            if !includes(end) {
                 break;
             }
             self.position = end;

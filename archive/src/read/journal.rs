@@ -128,8 +128,9 @@ impl Archive {
             }
             builder.add_snapshot(snapshot, start)?;
             let until = if timeline.name == last.name { query.until } else { Target::Latest };
+            let index_min = self.resolve_time(timeline, until, &mut notes)?;
             let mut reader = ChangeReader::new(self, timeline, start, &drop);
-            reader.read_until(until, &mut |change| {
+            reader.read_until(until, index_min, &mut |change| {
                 builder.is_initial &= query.since_ms.is_none_or(|since| change.time_ms <= since);
                 builder.add_change(change)
             })?;

@@ -7,12 +7,10 @@ use proto::archive::Position;
 
 use super::timeline::{Target, Timeline};
 use crate::error::{ArchiveError, Result};
-use crate::time::{format_time, now_ms};
+use crate::time::{format_time, is_in_future};
 
 /// The longest time for which the head of a running writer stays unchanged.
 pub(crate) const ALIVE_WITHIN_MS: i64 = 120_000;
-/// How far a target may be ahead of this machine's clock.
-const CLOCK_SKEW_MS: i64 = 60_000;
 /// A restore from a snapshot file can keep the cluster ID, but raises the revision by this much.
 /// *Source*: half of the `--bump-revision` in etcd's recovery guide.
 const GAP_REVISIONS_MAX: i64 = 500_000_000;
@@ -31,6 +29,17 @@ impl Timeline {
     /// Returns the time at which the store's first timeline began, which identifies the store.
     pub(crate) fn origin_ms(&self) -> i64 {
         if self.head.origin_ms == 0 { self.began_ms() } else { self.head.origin_ms }
+    }
+
+    /// Returns whether the first snapshot is not after a target. A snapshot with a time in the
+    /// future was taken under a wrong clock, so the next one stands in for it.
+    fn has_begun_at(&self, target: Target) -> bool {
+        let plausible = || self.snapshots.iter().find(|it| !is_in_future(it.position.time_ms));
+        self.start().is_some_and(|start| {
+            target.includes(start)
+                || is_in_future(start.time_ms)
+                    && plausible().is_some_and(|it| target.includes(it.position))
+        })
     }
 
     /// Returns whether the store of this timeline can have reached a position after a gap.
@@ -117,10 +126,10 @@ impl Timeline {
             });
         };
         let time_ms = if let Target::Time(time_ms) = target { Some(time_ms) } else { None };
-        if time_ms > Some(now_ms() + CLOCK_SKEW_MS) {
+        if time_ms.is_some_and(is_in_future) {
             return reject(format!("{target} is in the future"));
         }
-        let begun = || named().filter(|it| it.start().is_some_and(|start| target.includes(start)));
+        let begun = || named().filter(|it| it.has_begun_at(target));
         let reach = |it: &Self| match target {
             Target::Latest | Target::Time(_) => {
                 it.complete_until_ms().min(time_ms.unwrap_or(i64::MAX))

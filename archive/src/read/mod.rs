@@ -4,6 +4,7 @@ pub(crate) mod chain;
 pub(crate) mod inspect;
 pub(crate) mod journal;
 pub(crate) mod lineage;
+mod resolve;
 mod scratch;
 pub(crate) mod state;
 pub(crate) mod timeline;

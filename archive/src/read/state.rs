@@ -52,10 +52,11 @@ impl Archive {
         let (done, total) = (Cell::new(0), download_bytes(timeline, target));
         let report = |bytes| progress(done.replace(done.get() + bytes) + bytes, total);
         let mut notes = Vec::new();
+        let index_min = self.resolve_time(timeline, target, &mut notes)?;
         let (start, snapshot) = self.fetch_base(timeline, target, &report, &mut notes)?;
         let mut changes = ScratchFile::create(&self.scratch)?;
         let mut reader = ChangeReader::new(self, timeline, start, &report);
-        reader.read_until(target, &mut |change| {
+        reader.read_until(target, index_min, &mut |change| {
             changes.append(&(change.encoded_len() as u64).to_le_bytes())?;
             changes.append(&change.encode_to_vec()).map(drop)
         })?;

@@ -5,6 +5,7 @@
 
 pub(crate) mod buffer;
 mod changes;
+mod clock;
 mod prune;
 mod upkeep;
 

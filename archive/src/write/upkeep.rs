@@ -113,7 +113,7 @@ impl<'a> Upkeep<'a> {
             .unwrap_or(u32::MAX);
         let was_shortened = head.shortened_under_mib == limit_mib;
         self.pruner.is_shortened = was_shortened;
-        let pruned = self.pruner.prune(bucket, &timeline, settings);
+        let pruned = self.pruner.prune(bucket, &timeline, settings, now_ms());
         let Pruner { bytes, oldest_ms, is_shortened, ref altered, .. } = self.pruner;
         if is_shortened && !was_shortened {
             let text = "the size limit or another program has removed points within the retention";

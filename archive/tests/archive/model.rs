@@ -41,8 +41,13 @@ impl OneKeyStore {
     }
 
     pub(crate) fn put(&self, value: &[u8]) -> Position {
+        self.put_at(value, now_ms())
+    }
+
+    /// Puts a value while the clock shows a time.
+    pub(crate) fn put_at(&self, value: &[u8], time_ms: i64) -> Position {
         let mut state = self.state.lock();
-        let (index, revision, time_ms) = (state.0.index + 1, state.0.revision + 1, now_ms());
+        let (index, revision) = (state.0.index + 1, state.0.revision + 1);
         let digest = value
             .iter()
             .take(8)
