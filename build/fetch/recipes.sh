@@ -237,8 +237,13 @@ get_old_etcdctl() {
 
 describe_rocksdb() { grep -A1 -x 'name = "librocksdb-sys"' "$1/Cargo.lock" && grep '^rocksdb = ' "$1/Cargo.toml"; }
 
-get_last_release() {
-  local commit=a2f4e30e home=$cache/last-release clone=${ENGRAM_CLONE:-$root}
+get_last_release() { build_release 7381c8aa "$cache/last-release"; }
+
+get_release_0_2() { build_release a2f4e30e "$cache/release-0-2"; }
+
+# build_release COMMIT FOLDER
+build_release() {
+  local commit=$1 home=$2 clone=${ENGRAM_CLONE:-$root}
   git -C "$clone" cat-file -e "$commit^{commit}" 2>/dev/null || unavailable "this checkout lacks commit $commit"
   empty_folder "$home/source"
   git -C "$clone" archive "$commit" | tar -x -C "$home/source"

@@ -1,6 +1,6 @@
 # Three members on one machine, for development: no TLS, and published on loopback only.
 x-member: &member
-  image: localhost/engram:0.3.0
+  image: localhost/engram:0.4.0
   restart: unless-stopped
   read_only: true
   environment:

@@ -124,8 +124,8 @@ catalogue! {
         "The value, or the transaction with all its parts, is over the server's --max-request-bytes or --max-txn-ops.",
         "Split the request, or raise the limit on every member.";
     NoSpace "E-CTL-035" 1 "the database has reached its quota",
-        "A member reached --quota-backend-bytes or --min-free-disk-bytes; until the alarm is cleared only reads and deletes are served.",
-        "Compact, defragment, then `engram ctl alarm disarm`; `engram ctl doctor` shows the sizes.";
+        "A member reached --quota-backend-bytes and raised the NOSPACE alarm, or no majority has --min-free-disk-bytes free; reads and deletes are still served.",
+        "Compact and defragment, then run `engram ctl alarm disarm` if there is an alarm; `engram ctl doctor` shows the sizes.";
     Overloaded "E-CTL-036" 1 "the member has too many requests",
         "More requests are waiting than the member admits.",
         "Try again later or spread the load over more endpoints.";
@@ -194,7 +194,7 @@ catalogue! {
         "Choose other directories, or move the existing ones away.";
     Unfinished "E-CTL-075" 1 "a data directory is incomplete",
         "A restore or an import is still writing to the directory, or was interrupted.",
-        "Wait for it, or delete the data directory and its --wal-dir and run the command again.";
+        "Wait for it, or move the data directory and its --wal-dir away and run the command again.";
     OtherData "E-CTL-080" 1 "the target of the copy holds other data",
         "The target has keys that the source does not have, or another client writes to it.",
         "Copy into an empty cluster, or use --replace to delete keys that the source lacks, or recreate the target with `engram util import`.";

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bbolt::etcd::HistoryChange;
@@ -96,6 +97,11 @@ impl SourceDialer for RemoteSource {
         &self.endpoints
     }
 
+    async fn connect(&self, endpoint: &str) -> std::io::Result<()> {
+        let address = DialOptions::default().address(endpoint).map_err(std::io::Error::other)?;
+        wire::open(&address, None).await.map(drop)
+    }
+
     async fn dial(&self, endpoint: &str) -> follow::Result<StoreLink> {
         let channel = self.dialing()?.channel(endpoint).await?;
         let credentials = Credentials::log_in(&self.login()?, &channel).await?;
@@ -137,15 +143,7 @@ fn read_snapshot(file: File) -> Result<SourceSnapshot, BboltError> {
         restored_at = if change.value.is_empty() { change.main } else { restored_at };
         Ok(())
     })?;
-    let (sender, rows) = tokio::sync::mpsc::channel(ROWS_QUEUED_MAX);
-    tokio::task::spawn_blocking(move || {
-        let sent = bbolt::etcd::each_change::<_, tower::BoxError>(&database, &mut |change| {
-            Ok(sender.blocking_send(Ok(to_row(change)?))?)
-        });
-        if let Err(error) = sent {
-            drop(sender.blocking_send(Err(unusable(error))));
-        }
-    });
+    let database = Arc::new(database);
     let status =
         Some(AuthStatus { enabled: contents.auth_enabled, revision: contents.auth_revision });
     Ok(SourceSnapshot {
@@ -157,8 +155,21 @@ fn read_snapshot(file: File) -> Result<SourceSnapshot, BboltError> {
             status,
             replaces: None,
         },
-        rows: Box::pin(ReceiverStream::new(rows)),
+        read_rows: Box::new(move || Box::pin(read_rows(Arc::clone(&database)))),
     })
+}
+
+fn read_rows(database: Arc<Database<File>>) -> ReceiverStream<follow::Result<SourceRow>> {
+    let (sender, rows) = tokio::sync::mpsc::channel(ROWS_QUEUED_MAX);
+    tokio::task::spawn_blocking(move || {
+        let sent = bbolt::etcd::each_change::<_, tower::BoxError>(&*database, &mut |change| {
+            Ok(sender.blocking_send(Ok(to_row(change)?))?)
+        });
+        if let Err(error) = sent {
+            drop(sender.blocking_send(Err(unusable(error))));
+        }
+    });
+    ReceiverStream::new(rows)
 }
 
 fn to_row(change: HistoryChange<'_>) -> Result<SourceRow, tower::BoxError> {
@@ -169,7 +180,7 @@ fn to_row(change: HistoryChange<'_>) -> Result<SourceRow, tower::BoxError> {
 }
 
 fn unusable(error: impl std::fmt::Display) -> FollowError {
-    FollowError::Rejected(format!("cannot use the snapshot of the source: {error}"))
+    FollowError::UnusableSnapshot(error.to_string())
 }
 
 impl From<ToolError> for FollowError {

@@ -3,8 +3,10 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use server::config::nearest;
+use server::config::{mask_urls, nearest};
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
+
+use crate::logging;
 
 const COMMANDS: [&str; 14] = [
     "dev",
@@ -99,6 +101,9 @@ pub(crate) fn report_unknown_command(command: &str) -> ExitCode {
 
 /// Writes text to standard output. A closed pipe is not an error.
 pub(crate) fn print_stdout(text: &str) -> ExitCode {
+    if logging::queue_output(text) {
+        return ExitCode::SUCCESS;
+    }
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => ExitCode::SUCCESS,
@@ -109,8 +114,11 @@ pub(crate) fn print_stdout(text: &str) -> ExitCode {
 
 /// Writes an error message for the user to standard error.
 pub(crate) fn print_error(text: &str) {
-    // A failed write to standard error cannot be reported.
-    drop(writeln!(std::io::stderr().lock(), "engram: {text}"));
+    let line = format!("engram: {}\n", mask_urls(text));
+    if !logging::queue_error(&line) {
+        // A failed write to standard error cannot be reported.
+        drop(std::io::stderr().write_all(line.as_bytes()));
+    }
 }
 
 /// Prints a command's error, if any, and returns its exit code.

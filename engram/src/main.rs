@@ -39,6 +39,7 @@ const CTL_HELPERS: CtlHelpers =
 fn main() -> ExitCode {
     let code = run_command();
     store_rocks::prepare_exit();
+    logging::flush();
     code
 }
 

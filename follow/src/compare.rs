@@ -12,6 +12,7 @@ use store::{EventKind, EventLimits, Revision};
 use crate::error::{FollowError, Result, reject, tolerate};
 use crate::follower::Follower;
 use crate::link::{SCAN_TIMEOUT, StoreLink, probe};
+use crate::source::SourceMember;
 
 /// How often a comparison is tried. A compaction in either cluster spoils it.
 const ATTEMPTS_MAX: usize = 20;
@@ -63,11 +64,33 @@ impl Follower {
         Ok(())
     }
 
-    /// Compares `HashKV` at the source's current revision.
-    pub(crate) async fn compare_hashes(&self) -> Result {
+    /// Compares the copy with every voter of the source, because the member from which it came may
+    /// differ from the others. The source had `source_revision` before this call.
+    pub(crate) async fn compare_all_members(&self, source_revision: i64) -> Result {
+        for SourceMember { endpoint, link, header } in self.source()?.dial_members().await? {
+            self.check_cluster(header.cluster_id)?;
+            // A member that lacks only the last revisions has the right hash at its own revision.
+            let compared = match header.revision < source_revision {
+                true => {
+                    reject(format!("it has revision {}, not {source_revision}", header.revision))
+                }
+                false => self.compare_hashes(&link).await,
+            };
+            if let Err(error) = compared {
+                return reject(format!(
+                    "the source's member at {endpoint} does not confirm this copy: {error}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Compares `HashKV` at the current revision of one member of the source.
+    pub(crate) async fn compare_hashes(&self, link: &StoreLink) -> Result {
+        let link = link.with_timeout(SCAN_TIMEOUT);
         let mut mismatches = 0;
         for _ in 0..ATTEMPTS_MAX {
-            match tolerate(EtcdError::Compacted, self.compare_hashes_once().await) {
+            match tolerate(EtcdError::Compacted, self.compare_hashes_once(&link).await) {
                 Ok(Some(())) => return Ok(()),
                 Ok(None) => {}
                 Err(FollowError::Diverged(_)) if mismatches + 1 < MISMATCHES_MAX => mismatches += 1,
@@ -78,8 +101,7 @@ impl Follower {
         reject("the hashes cannot be compared, because the compacted revisions keep differing")
     }
 
-    async fn compare_hashes_once(&self) -> Result {
-        let link = self.current_link().await?.0.with_timeout(SCAN_TIMEOUT);
+    async fn compare_hashes_once(&self, link: &StoreLink) -> Result {
         let theirs: pb::HashKvResponse = link.call("Maintenance/HashKV", ()).await?;
         // Compat: before etcd 3.6, only the header has the hashed revision.
         let revision = match theirs.hash_revision {

@@ -18,6 +18,9 @@ pub enum FollowError {
     /// A condition of the operation does not hold.
     #[error("{0}")]
     Rejected(String),
+    /// A snapshot of the source is incomplete or damaged, or does not fit.
+    #[error("cannot use the snapshot of the source: {0}")]
+    UnusableSnapshot(String),
     /// The two clusters have different histories. Trying again does not help.
     #[error("{0}")]
     Diverged(String),
@@ -33,22 +36,6 @@ impl FollowError {
             Self::Local(error) => Some(*error),
             _ => None,
         }
-    }
-
-    /// Returns whether the source is down or has no quorum, as opposed to rejecting this member.
-    pub(crate) fn is_outage(&self) -> bool {
-        let signs = [
-            "refused",
-            "respond",
-            "no response",
-            "timeout",
-            "timed out",
-            "no leader",
-            "unreachable",
-            "No route",
-        ];
-        let Self::Source(status) = self else { return false };
-        signs.iter().any(|sign| status.message().contains(sign))
     }
 
     pub(crate) fn is(&self, error: EtcdError) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -33,6 +33,8 @@ pub trait LocalMember: Send + Sync {
     async fn read_index(&self) -> Result;
     /// Proposes a command, and waits until this member has applied it.
     async fn propose(&self, request: Request) -> Result;
+    /// Returns whether a new state of this size fits into the quota, and on the disk.
+    fn has_space_for(&self, state_bytes: u64) -> bool;
     /// Computes `HashKV`.
     async fn hash(&self, revision: Revision) -> Result<HashKv>;
 }
@@ -75,6 +77,8 @@ pub struct Follower {
     /// The last error of each task of the leader that has not succeeded since.
     pub(crate) problems: Mutex<BTreeMap<&'static str, String>>,
     pub(crate) compared_revision: AtomicI64,
+    /// Whether this member or an earlier leader may have replayed a revision without a response.
+    pub(crate) replay_in_doubt: AtomicBool,
     /// The status at which the lists of users and roles were last found equal.
     pub(crate) users_listed_at: Mutex<proto::archive::AuthStatus>,
 }
@@ -83,7 +87,17 @@ impl Follower {
     /// Creates a follower that does nothing until [`Follower::run`] is called.
     pub fn new(settings: FollowerSettings, reader: Reader, member: Box<dyn LocalMember>) -> Self {
         let (source, lag, problems, compared_revision, users_listed_at) = Default::default();
-        Self { settings, reader, member, source, lag, problems, compared_revision, users_listed_at }
+        Self {
+            settings,
+            reader,
+            member,
+            source,
+            lag,
+            problems,
+            compared_revision,
+            replay_in_doubt: AtomicBool::new(false),
+            users_listed_at,
+        }
     }
 
     /// Provides the access to the source.

@@ -130,15 +130,24 @@ impl Follower {
         if is_data && self.phase().is_writable() {
             return Ok(ForwardOutcome::NotSent);
         }
-        self.retry(|| async {
+        let attempts = self.retry(|| async {
             loop {
                 if let Some(result) = self.forward_once(request, is_data).await? {
                     return Ok(result);
                 }
                 sleep(RETRY_DELAY).await;
             }
-        })
-        .await?
+        });
+        match attempts.await {
+            // This error is from an earlier attempt. The timeout may have ended a later attempt
+            // whose write was sent.
+            Err(error @ FollowError::Source(_))
+                if error.is(EtcdError::NoLeader) || error.is(EtcdError::TooManyRequests) =>
+            {
+                Err(EtcdError::Timeout.into())
+            }
+            result => result?,
+        }
     }
 
     /// Returns the final result, or `None` or an error if the source has not applied the write.

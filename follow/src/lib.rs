@@ -7,7 +7,8 @@
 //! | the leader, in `tasks` | `seed` and `feed` copy the source, and `replay` writes back to it |
 //! | the member that an operator calls | `switch`, after the checks in `other_clients` |
 //!
-//! `leases`, `users` and `compare` handle the state that no watch event shows.
+//! `leases`, `users` and `compare` handle the state that no watch event shows. `snapshot` checks a
+//! snapshot before it replaces a copy.
 //!
 //! Invariant: every command names the sequence number of the [`proto::admin::FollowState`] for
 //! which it was made, so a delayed task has no effect on this cluster.
@@ -26,6 +27,7 @@ mod other_clients;
 mod replay;
 mod revision;
 mod seed;
+mod snapshot;
 mod source;
 mod switch;
 mod tasks;
@@ -36,5 +38,6 @@ pub use follower::{FollowLag, Follower, FollowerSettings, LocalMember};
 pub use front::{ForwardOutcome, WriteKind};
 pub use leases::LeaseRenewer;
 pub use link::StoreLink;
-pub use source::{SourceDialer, SourceSnapshot};
+pub use snapshot::SourceSnapshot;
+pub use source::SourceDialer;
 pub use users::UserListing;

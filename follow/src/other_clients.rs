@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use proto::etcdserverpb::MemberListResponse;
-
 use crate::error::{Result, reject};
 use crate::follower::Follower;
 use crate::link::CLIENT_LABEL;
@@ -34,12 +32,14 @@ impl Follower {
     }
 
     async fn find_other_clients(&self) -> Result<Vec<String>> {
-        let (endpoints, dialer) = (self.list_source_members().await?, &self.source()?.dialer);
+        let source = self.source()?;
+        let endpoints = Vec::from_iter(source.dial_members().await?.iter().map(|it| it.endpoint));
         let (mut calls, mut fewest_open) = (BTreeMap::new(), [f64::MAX; LONG_CALLS.len()]);
         for _ in 0..SAMPLES {
             let mut open = LONG_CALLS.map(|(_, own)| -own);
             for endpoint in &endpoints {
-                let [mut requests, started, handled] = dialer.metrics(endpoint, METRICS).await?;
+                let [mut requests, started, handled] =
+                    source.dialer.metrics(endpoint, METRICS).await?;
                 if requests.remove(CLIENT_LABEL).is_none() {
                     return reject(format!("{endpoint} lacks the metric {}", METRICS[0].0));
                 }
@@ -63,18 +63,5 @@ impl Follower {
             .filter(|(_, count)| *count > 0.0)
             .map(|(what, count)| format!("{what}: {count}"))
             .collect())
-    }
-
-    /// Returns one endpoint for each voter of the source.
-    async fn list_source_members(&self) -> Result<Vec<&String>> {
-        let (source, mut endpoints) = (self.source()?, BTreeMap::new());
-        for endpoint in source.dialer.endpoints() {
-            endpoints.insert(source.dial(endpoint).await?.1.member_id, endpoint);
-        }
-        let list: MemberListResponse = source.link().await?.call("Cluster/MemberList", ()).await?;
-        match list.members.iter().find(|it| !it.is_learner && !endpoints.contains_key(&it.id)) {
-            Some(member) => reject(format!("--follow lacks its member {:?}", member.name)),
-            None => Ok(endpoints.into_values().collect()),
-        }
     }
 }

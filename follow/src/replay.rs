@@ -4,13 +4,14 @@
 //! checked that this revision is its own.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use prost::Message as _;
 use proto::admin::FollowState;
 use proto::mvccpb::KeyValue;
 use proto::status::EtcdError;
 use store::{EventLimits, LeaseId, Revision, RevisionEvents};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::compare::foreign_write;
 use crate::error::{FollowError, Result};
@@ -28,8 +29,9 @@ type GrantedTtls = BTreeMap<i64, i64>;
 impl Follower {
     /// Replays revisions until that fails.
     pub(crate) async fn replay_revisions(&self, period: &FollowState) -> Result {
+        let settled_at = Instant::now() + FENCE_TIMEOUTS * self.settings.election_timeout;
         if period.keeps_fence {
-            sleep(FENCE_TIMEOUTS * self.settings.election_timeout).await;
+            self.wait_for_late_writes(settled_at).await;
             let release =
                 |next: &mut FollowState| (next.keeps_fence, next.epoch) = (false, next.epoch + 1);
             return self.advance(period, release).await.map(drop);
@@ -57,6 +59,11 @@ impl Follower {
                 if !is_same_period(period, &self.state()) {
                     return Ok(());
                 }
+                if revisions.first().is_some_and(|it| self.may_be_written_twice(it)) {
+                    self.wait_for_late_writes(settled_at).await;
+                    // The source may have the revision now.
+                    break;
+                }
                 for revision in revisions {
                     self.replay(&link, &revision, &mut leases).await?;
                     replayed = revision.revision.0;
@@ -64,6 +71,19 @@ impl Follower {
             }
             self.problems.lock().remove("copy");
         }
+    }
+
+    /// Returns whether an earlier request with the source's next revision may be on its way, and
+    /// could take effect after a second one. No comparison tells a new key from a deleted key.
+    fn may_be_written_twice(&self, next: &RevisionEvents) -> bool {
+        self.replay_in_doubt.load(Ordering::Relaxed) && next.events.iter().all(|it| it.created)
+    }
+
+    /// Gives the writes that were sent to the source time to arrive. A write that is later still
+    /// raises the alarm.
+    async fn wait_for_late_writes(&self, settled_at: Instant) {
+        sleep_until(settled_at).await;
+        self.replay_in_doubt.store(false, Ordering::Relaxed);
     }
 
     /// Checks that the source's newest revision came from this cluster.
@@ -109,7 +129,11 @@ impl Follower {
             self.ensure_lease(link, kv.lease, leases).await?;
         }
         let expected = events.revision.0;
-        match link.write_revision(&changes).await.map_err(|error| explain(error, expected))? {
+        self.replay_in_doubt.store(true, Ordering::Relaxed);
+        let written = link.write_revision(&changes).await;
+        // After a failed comparison, an earlier leader may have sent the next revision too.
+        self.replay_in_doubt.store(!matches!(written, Ok((true, _))), Ordering::Relaxed);
+        match written.map_err(|error| explain(error, expected))? {
             (true, revision) if revision == expected => Ok(()),
             // An earlier leader may have written it. The next attempt checks that.
             (false, revision) if revision >= expected => Err(EtcdError::FollowStateChanged.into()),

@@ -1,7 +1,7 @@
 //! Fills the store from a snapshot of the source, through the log.
 //!
-//! Invariants: the revision never decreases. An earlier copy is discarded only after the whole
-//! snapshot has arrived. Users are copied before any key.
+//! Invariants: the revision never decreases. An earlier copy is discarded only for a snapshot that
+//! has arrived, has been read to its end, and fits. Users are copied before any key.
 
 use futures::TryStreamExt as _;
 use prost::Message as _;
@@ -14,7 +14,7 @@ use proto::status::EtcdError;
 use crate::error::{FollowError, Result};
 use crate::follower::{Follower, is_same_period};
 use crate::link::{StoreLink, event_revision};
-use crate::source::SourceSnapshot;
+use crate::snapshot::SourceSnapshot;
 
 /// The size at which a command is full. A revision is never split.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
@@ -27,32 +27,33 @@ impl Follower {
         if !is_same_period(period, &before) {
             return Err(EtcdError::FollowStateChanged.into());
         }
-        if before.phase() == Phase::Seeding {
-            self.problems.lock().remove("copy");
+        let has_copy = before.phase() != Phase::Seeding;
+        if has_copy {
+            self.record_problem("copy", describe_compaction(self.revision()));
         } else {
-            let own = self.revision();
-            self.record_problem("copy", format!("the source has compacted the revisions after {own} before they were copied, so \
-                 the copy starts again from a snapshot"));
+            self.problems.lock().remove("copy");
         }
-        if before.source_cluster_id == 0 {
+        if before.source_cluster_id == 0 || has_copy {
             link.check_not_fenced().await?;
         }
-        let cluster_id = link.header().await?.cluster_id;
+        let header = link.header().await?;
         let snapshot = self.source()?.dialer.snapshot(link).await?;
         let own = self.revision();
-        if before.phase() != Phase::Seeding
-            && (snapshot.restored_at > own || snapshot.compacted - own >= REVISION_JUMP)
-        {
+        if has_copy && (snapshot.restored_at > own || snapshot.compacted - own >= REVISION_JUMP) {
             return Err(FollowError::Diverged(format!(
                 "the source was restored with a raised revision, and may lack changes up to {own}"
             )));
+        }
+        // Order: from the next command on, the earlier copy is given up.
+        if has_copy {
+            self.check_replacement(&snapshot, header.revision).await?;
         }
         let users = MirroredUsers { replaces: Some(self.auth_status()), ..snapshot.users.clone() };
         self.mirror(&before, Part::Users(users)).await?;
         let state = self
             .advance(&before, |next| {
                 next.set_phase(Phase::Seeding);
-                next.source_cluster_id = cluster_id;
+                next.source_cluster_id = header.cluster_id;
             })
             .await?;
         self.import(&state, snapshot).await?;
@@ -63,8 +64,20 @@ impl Follower {
         self.advance(&state, |next| next.set_phase(Phase::Following)).await.map(drop)
     }
 
+    /// Rejects a snapshot whose import would fail, or that lacks a revision that the source had.
+    async fn check_replacement(&self, snapshot: &SourceSnapshot, source_revision: i64) -> Result {
+        let bytes = snapshot.verify(source_revision, &self.reader).await?;
+        if !self.member.has_space_for(bytes) {
+            return Err(FollowError::UnusableSnapshot(format!(
+                "its {} MiB exceed --quota-backend-bytes, or the free disk space",
+                bytes.div_ceil(1 << 20)
+            )));
+        }
+        Ok(())
+    }
+
     async fn import(&self, state: &FollowState, snapshot: SourceSnapshot) -> Result {
-        let SourceSnapshot { compacted, mut rows, .. } = snapshot;
+        let (compacted, mut rows) = (snapshot.compacted, (snapshot.read_rows)());
         // An interrupted import is continued if it has got past the compacted revision.
         let starts_over = self.revision() <= compacted.max(self.reader.compacted_revision().0);
         if starts_over {
@@ -92,4 +105,11 @@ impl Follower {
             batch.push(row);
         }
     }
+}
+
+fn describe_compaction(revision: i64) -> String {
+    format!(
+        "the source has compacted the revisions after {revision} before they were copied, so the \
+         copy starts again from a snapshot"
+    )
 }

@@ -1,23 +1,36 @@
-//! Chooses a member of the source, and shares linearizable reads among the callers.
+//! Chooses and probes the members of the source, and shares linearizable reads among the callers.
 
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use futures::stream::BoxStream;
-use proto::etcdserverpb::ResponseHeader;
-use proto::log::{MirroredUsers, SourceRow};
+use futures::future::join_all;
+use proto::etcdserverpb::{MemberListResponse, ResponseHeader};
 use tokio::sync::Mutex;
 use tonic::Status;
 
-use crate::error::Result;
+use crate::error::{Result, reject};
 use crate::link::StoreLink;
+use crate::snapshot::SourceSnapshot;
+
+/// The errors which show that nothing listens at an address, or that its machine is gone. A unix
+/// socket that does not exist gives `NotFound`.
+const DOWN_ERRORS: [ErrorKind; 5] = [
+    ErrorKind::ConnectionRefused,
+    ErrorKind::HostUnreachable,
+    ErrorKind::NetworkUnreachable,
+    ErrorKind::TimedOut,
+    ErrorKind::NotFound,
+];
 
 /// The access to the source.
 #[tonic::async_trait]
 pub trait SourceDialer: Send + Sync {
     /// Returns the client URLs. There is at least one.
     fn endpoints(&self) -> &[String];
+    /// Opens a connection to an endpoint and closes it, without TLS, a login or a call.
+    async fn connect(&self, endpoint: &str) -> io::Result<()>;
     /// Connects to an endpoint, and logs in.
     async fn dial(&self, endpoint: &str) -> Result<StoreLink>;
     /// Downloads a snapshot.
@@ -31,16 +44,22 @@ pub trait SourceDialer: Send + Sync {
     ) -> Result<[BTreeMap<String, f64>; 3]>;
 }
 
-/// The state of the source at one revision, without its leases.
-pub struct SourceSnapshot {
-    /// The compacted revision, or -1.
-    pub compacted: i64,
-    /// The revision to which a restore has last raised the source, or 0.
-    pub restored_at: i64,
-    /// The users, with the hashes of their passwords.
-    pub users: MirroredUsers,
-    /// The history in order.
-    pub rows: BoxStream<'static, Result<SourceRow>>,
+/// A member of the source that has served a linearizable read.
+pub(crate) struct SourceMember<'a> {
+    pub(crate) endpoint: &'a str,
+    pub(crate) link: StoreLink,
+    /// The header of that read.
+    pub(crate) header: ResponseHeader,
+}
+
+/// The result of probing one endpoint of the source.
+pub(crate) enum EndpointState {
+    /// The address accepts no connection.
+    Down,
+    /// A member has served a linearizable read.
+    Serving,
+    /// The read has failed for this reason, which does not show that the member is down.
+    MayRun(String),
 }
 
 pub(crate) struct SourceCluster {
@@ -84,13 +103,57 @@ impl SourceCluster {
         }
     }
 
-    pub(crate) async fn dial(&self, endpoint: &str) -> Result<(StoreLink, ResponseHeader)> {
+    async fn dial(&self, endpoint: &str) -> Result<(StoreLink, ResponseHeader)> {
         let link = tokio::time::timeout(self.timeout, self.dialer.dial(endpoint)).await;
         let link =
             link.map_err(|_| Status::unavailable(format!("{endpoint} does not respond")))??;
         let link = link.with_timeout(self.timeout);
         let header = link.header().await?;
         Ok((link, header))
+    }
+
+    /// Connects once to each member that responds at an endpoint.
+    ///
+    /// *Errors*: a voter of the source is not among these members.
+    pub(crate) async fn dial_members(&self) -> Result<Vec<SourceMember<'_>>> {
+        let list: MemberListResponse = self.link().await?.call("Cluster/MemberList", ()).await?;
+        let (mut members, mut failures) = (BTreeMap::new(), String::new());
+        for endpoint in self.dialer.endpoints() {
+            match self.dial(endpoint).await {
+                Ok((link, header)) => {
+                    members.insert(header.member_id, SourceMember { endpoint, link, header });
+                }
+                Err(error) => failures += &format!("; {endpoint}: {error}"),
+            }
+        }
+        match list.members.iter().find(|it| !it.is_learner && !members.contains_key(&it.id)) {
+            Some(voter) => reject(format!(
+                "the source's voter {:?} is down, or --follow lacks it{failures}",
+                voter.name
+            )),
+            None => Ok(members.into_values().collect()),
+        }
+    }
+
+    /// Returns the state of every endpoint.
+    pub(crate) async fn probe_endpoints(&self) -> Vec<(&String, EndpointState)> {
+        let endpoints = self.dialer.endpoints();
+        let probes = Vec::from_iter(endpoints.iter().map(|endpoint| self.probe(endpoint)));
+        endpoints.iter().zip(join_all(probes).await).collect()
+    }
+
+    /// Counts only a failure to connect as down. A member that is paused, has no quorum or rejects
+    /// the login can accept a write a moment later.
+    async fn probe(&self, endpoint: &str) -> EndpointState {
+        let connected = tokio::time::timeout(self.timeout, self.dialer.connect(endpoint)).await;
+        match connected.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into())) {
+            Err(error) if DOWN_ERRORS.contains(&error.kind()) => EndpointState::Down,
+            Err(error) => EndpointState::MayRun(error.to_string()),
+            Ok(()) => match self.dial(endpoint).await {
+                Ok(_) => EndpointState::Serving,
+                Err(error) => EndpointState::MayRun(error.to_string()),
+            },
+        }
     }
 
     /// Returns the header of a linearizable read that began after this call.

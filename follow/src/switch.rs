@@ -18,6 +18,7 @@ use crate::follower::{Follower, check_no_alarm};
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
 use crate::seed::REVISION_JUMP;
+use crate::source::EndpointState;
 
 /// The election timeouts after which a switch is undone. Held calls time out later than that.
 pub(crate) const SWITCH_TIMEOUTS: u32 = 4;
@@ -25,7 +26,7 @@ pub(crate) const SWITCH_TIMEOUTS: u32 = 4;
 const APPROACH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The lag at which a switch begins. Each round of waiting allows this much more.
 const LAG_STEP: Duration = Duration::from_millis(25);
-/// How often the source is called before a promotion.
+/// How often each endpoint of the source is probed before a promotion.
 const PROBES: usize = 3;
 
 impl Follower {
@@ -52,6 +53,10 @@ impl Follower {
                     self.promote(&state, request.force, now_us).await?
                 }
                 (Action::Resume, Phase::Following | Phase::Primary) => self.resume(&state).await?,
+                // The next seed starts over, or continues after the last complete revision.
+                (Action::Resume, Phase::Seeding) if !state.alarm.is_empty() => {
+                    self.advance(&state, |next| next.alarm.clear()).await?;
+                }
                 (_, phase) => return reject(describe_obstacle(phase)),
             }
         }
@@ -135,13 +140,13 @@ impl Follower {
     }
 
     async fn check_equal(&self, state: &FollowState) -> Result<StoreLink> {
-        let (link, _) = self.current_link().await?;
+        let (link, source_revision) = self.current_link().await?;
         self.lift_old_fences(&link, state).await?;
         if let Some(alarm) = link.alarms().await?.first() {
             return reject(format!("the source has a {} alarm", alarm.alarm().as_str_name()));
         }
         self.approach().await?;
-        self.compare_hashes().await?;
+        self.compare_all_members(source_revision).await?;
         self.copy_users(&link, state, true).await.map(|()| link)
     }
 
@@ -225,17 +230,7 @@ impl Follower {
     }
 
     async fn promote(&self, state: &FollowState, force: bool, now_us: i64) -> Result {
-        for remaining in (0..if force { 0 } else { PROBES }).rev() {
-            let sign = match self.source_revision().await {
-                Ok(_) => "the source responds".to_owned(),
-                Err(error) if remaining == 0 && !error.is_outage() => {
-                    format!("the source may still run ({error})")
-                }
-                Err(_) => {
-                    sleep(self.settings.election_timeout / 2).await;
-                    continue;
-                }
-            };
+        if !force && let Some(sign) = self.find_running_source().await {
             return reject(format!(
                 "{sign}, so both clusters would accept writes. Stop the source, or add --force"
             ));
@@ -246,6 +241,33 @@ impl Follower {
         })
         .await
         .map(drop)
+    }
+
+    /// Returns a sign that the source may run, or `None` if every endpoint is down in every probe.
+    async fn find_running_source(&self) -> Option<String> {
+        let source = match self.source() {
+            Ok(source) => source,
+            Err(error) => return Some(format!("the source may still run ({error})")),
+        };
+        // An open connection can outlast a firewall's rule that rejects new ones.
+        if self.source_revision().await.is_ok() {
+            return Some("the source responds".to_owned());
+        }
+        for _ in 0..PROBES {
+            sleep(self.settings.election_timeout / 2).await;
+            for (endpoint, state) in source.probe_endpoints().await {
+                match state {
+                    EndpointState::Down => {}
+                    EndpointState::Serving => {
+                        return Some(format!("the source responds at {endpoint}"));
+                    }
+                    EndpointState::MayRun(reason) => {
+                        return Some(format!("the source may still run at {endpoint} ({reason})"));
+                    }
+                }
+            }
+        }
+        None
     }
 
     /// Clears the alarm, and accepts the cluster that now has the source's address, if their
@@ -274,7 +296,7 @@ impl Follower {
             (next.source_cluster_id, next.epoch) = (header.cluster_id, next.epoch + 1);
         })
         .await?;
-        self.compare_hashes().await
+        self.compare_hashes(&link).await
     }
 }
 

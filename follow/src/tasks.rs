@@ -57,6 +57,7 @@ impl Follower {
     }
 
     async fn lead_term(&self) -> Result {
+        self.replay_in_doubt.store(true, Ordering::Relaxed);
         let state = self.current_state().await?;
         if state.phase() == Phase::None {
             self.check_empty()?;
@@ -114,26 +115,40 @@ impl Follower {
         });
         let leases = self.repeat("leases", period, tick, || async {
             let (state, link, revision) = self.steady_link().await?;
-            self.lift_old_fences(&link, &state).await?;
-            self.copy_compaction(&link, revision).await?;
-            if state.phase().copies_source() {
-                self.copy_leases(&link, &state, false).await
-            } else {
-                Ok(())
-            }
+            self.unless_seeding(async {
+                self.lift_old_fences(&link, &state).await?;
+                self.copy_compaction(&link, revision).await?;
+                if state.phase().copies_source() {
+                    self.copy_leases(&link, &state, false).await
+                } else {
+                    Ok(())
+                }
+            })
+            .await
         });
         let users = self.repeat("users", period, 2 * tick, || async {
             let (state, link, _) = self.steady_link().await?;
-            self.copy_users(&link, &state, false).await
+            self.unless_seeding(self.copy_users(&link, &state, false)).await
         });
         let hashes = self.repeat("hashes", period, self.settings.compare_interval, || async {
             // This scan must not delay the writes that a switch or an election has held.
             sleep(tick).await;
             let (state, link, _) = self.steady_link().await?;
-            self.compare_hashes().await?;
-            self.copy_users(&link, &state, true).await
+            self.unless_seeding(self.compare_hashes(&link)).await?;
+            self.unless_seeding(self.copy_users(&link, &state, true)).await
         });
         tokio::join!(copy, leases, users, hashes, self.publish_reports());
+    }
+
+    /// Runs a step that reads the copy, and cancels it when a seed begins. The step would take a
+    /// half-imported store for one that has diverged.
+    async fn unless_seeding(&self, step: impl Future<Output = Result>) -> Result {
+        let seeding = self.until_state(|now| now.phase() == Phase::Seeding);
+        tokio::select! {
+        biased;
+        () = seeding => Err(EtcdError::FollowStateChanged.into()),
+        result = step => result,
+        }
     }
 
     /// Waits until the cluster neither seeds nor switches.
@@ -174,7 +189,10 @@ impl Follower {
                 self.record_problem(name, error.to_string());
             }
             // Snapshots and hashes burden the source, so their repetitions slow down.
-            let is_costly = name == "hashes" || name == "users" || self.phase() == Phase::Seeding;
+            let is_costly = name == "hashes"
+                || name == "users"
+                || self.phase() == Phase::Seeding
+                || matches!(error, FollowError::UnusableSnapshot(_));
             failures = if is_costly { (failures + 1).min(10) } else { 0 };
             let rest = (began.elapsed() * failures).min(Duration::from_secs(60));
             sleep(self.settings.election_timeout / 4 + rest).await;

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use engram_raft::log::{
-    Log, LogEntry, LogLimits, LogOwner, LogPosition, RealLogFiles, SyncLatency, on_thread,
+    Log, LogEntry, LogLimits, LogOwner, LogPosition, LogStart, RealLogFiles, SyncLatency, on_thread,
 };
 
 /// A log entry whose content is irrelevant; only its size matters.
@@ -93,7 +93,8 @@ fn main() -> Result<(), Failure> {
 fn run(directory: &Path, round: &Round) -> Result<BenchOutcome, Failure> {
     let files = Arc::new(RealLogFiles::open(directory)?);
     let owner = LogOwner { cluster_id: 1, member_id: 1 };
-    let (log, driver, _) = Log::<Opaque>::open(files, owner, LogLimits::default())?;
+    let (log, driver, _) =
+        Log::<Opaque>::open(files, owner, LogLimits::default(), LogStart::default())?;
     let latency = Arc::new(SyncLatency::default());
     let thread = on_thread(driver, Arc::clone(&latency))?;
     wait_for_spare(directory)?;

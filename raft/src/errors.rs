@@ -250,6 +250,10 @@ pub enum PeerError {
     /// The peer is stopping or temporarily cannot handle the call. The call was not handled.
     #[error("peer rejected the request: {0}")]
     Rejected(String),
+    /// The peer received a snapshot that failed its verification, and has kept its state. The fault
+    /// can be either member's.
+    #[error("peer rejected the snapshot: {0}")]
+    Damaged(String),
 }
 
 impl PeerError {

@@ -14,6 +14,7 @@
 //! | `start` | opens, bootstraps or restores a member, and spawns its tasks |
 //! | `consensus` | the running member: proposals, reads, elections, membership changes |
 //! | `network` | sends votes, log entries and snapshots to peers |
+//! | `space` | tracks the disk space of this member and of the cluster |
 //! | `propose` | admits commands and batches them into log entries |
 //! | `apply` | applies committed entries to the store, and wakes their proposers |
 //! | `snapshot` | copies of the state, and their transfer format |
@@ -41,12 +42,14 @@ mod peer;
 mod propose;
 mod runtime;
 mod snapshot;
+mod space;
 mod start;
 pub mod types;
 
 pub use apply::digest::Corruption;
 pub use apply::latency::ApplyTimes;
 pub use config::{Bootstrap, InitialMember, MemberConfig, MembershipRules, Retention, Timing};
+pub use consensus::disk_space::Shortage;
 pub use consensus::membership::change::MemberChange;
 pub use consensus::metrics::{DiskWaits, RaftMetrics};
 pub use consensus::{ClusterMember, Consensus};
@@ -63,6 +66,7 @@ pub use peer::url::PeerUrl;
 pub use peer::{
     Lane, LeaderCalls, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, Transport,
 };
+pub use space::rules::DiskBudget;
 pub use start::repair::{bind_repaired, read_repair_contacts};
 pub use start::restore::{
     RestorePlan, RestoredState, bind_restored, build_migrated_state, build_restored_state,

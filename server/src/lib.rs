@@ -10,6 +10,9 @@
 //! `discovery` and `founding` run before a member first starts. The other modules serve all layers.
 //! Must not know: how the log or the state are stored, arguments and environment, signals.
 
+// The future of a lease renewal nests more deeply than the compiler's default limit allows.
+#![recursion_limit = "256"]
+
 pub mod clock;
 pub mod config;
 pub mod limits;
@@ -24,6 +27,7 @@ mod log_text;
 mod member;
 mod metrics;
 mod random;
+mod reserve;
 mod spans;
 
 pub use api::connection_info::ConnectionInfo;
@@ -34,11 +38,10 @@ pub use api::listeners::{
     ClientRuntimes, ClientThreads, Connection, ConnectionFilter, Listener, ReservedAddress,
     incoming_peers, reserve, reserve_all, serve_client_http, serve_clients, serve_metrics,
 };
-pub use api::metrics::ProcessStats;
+pub use api::metrics::{DROPPED_LOG_LINES, ProcessStats};
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use founding::check_founding;
 pub use member::backup::{BackupHooks, ReadClusterKeys};
-pub use member::disk_space::VolumeSpace;
 pub use member::error::ServeError;
 pub use member::health::DAMAGE_ADVICE;
 pub use member::reports::Examine;
@@ -46,4 +49,5 @@ pub use member::tuning::Tuning;
 pub use member::upkeep::RECENT_REPAIR;
 pub use member::upkeep::request::{RepairDisk, RepairProgress, SelfRepair};
 pub use member::{Ids, Member, MemberParts, PublisherWrapper};
+pub use reserve::{Reserve, VolumeSpace};
 pub use tls::PeerCertificate;

@@ -26,10 +26,17 @@ pub const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 pub const LEASE_CHECKPOINTS_PER_COMMAND_MAX: usize = 1000;
 /// How long a stopping leader may take to checkpoint the remaining TTLs of all leases.
 pub const LEASE_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
+/// The least time that a new leader adds to every lease, and the longest time for which a leader
+/// renews leases without hearing from a quorum. It is a constant, because the members' election
+/// timeouts may differ.
+pub const LEASE_EXTENSION_MIN: Duration = Duration::from_secs(1);
 /// The delay before a failed revoke of an expired lease is retried. *Source*: etcd.
 pub const LEASE_REVOKE_RETRY: Duration = Duration::from_secs(3);
 /// The number of keys in the first chunk of a RangeStream. *Source*: etcd.
 pub const RANGE_STREAM_FIRST_CHUNK_KEYS: i64 = 10;
+/// How long a RangeStream is safe from compactions. Meanwhile it keeps compacted rows on disk, and
+/// an old version of the key index in memory.
+pub const RANGE_STREAM_PINNED_MAX: Duration = Duration::from_secs(300);
 /// Streams opened with `hasleader` are ended after this many election timeouts without a leader.
 pub const NO_LEADER_TIMEOUTS_MAX: u32 = 3;
 /// The HTTP/2 flow-control window of a stream. A request of the default maximum size fits without a

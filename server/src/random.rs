@@ -3,13 +3,21 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use sha2::{Digest as _, Sha256};
+
 /// A seeded generator of numbers that are very unlikely to collide with those of other members.
 pub(crate) struct SeededNumbers(AtomicU64);
 
 impl SeededNumbers {
     /// Creates a generator whose output is determined by the seed.
+    ///
+    /// Invariant: the output does not reveal the seed, from which the Raft log derives its salt. A
+    /// client can compute the generator's state from one lease ID, so that state is a hash.
     pub(crate) fn new(seed: u64) -> Self {
-        SeededNumbers(AtomicU64::new(seed))
+        let hash = Sha256::new().chain_update(b"numbers").chain_update(seed.to_be_bytes());
+        let hash = hash.finalize();
+        let state = u64::from_be_bytes(std::array::from_fn(|at| hash[at]));
+        SeededNumbers(AtomicU64::new(state))
     }
 
     /// Returns the next uniformly distributed, non-negative 63-bit number.
@@ -33,6 +41,14 @@ pub(crate) fn secure_rng() -> impl rand::Rng {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn state_of_the_generator_is_not_the_seed_of_the_log_salt() {
+        let state = |seed| SeededNumbers::new(seed).0.into_inner();
+        assert_ne!(state(7), 7);
+        assert_ne!(state(8), state(7).wrapping_add(1));
+        assert_eq!(state(7), state(7));
+    }
 
     #[test]
     fn generated_numbers_are_non_negative_and_distinct() {

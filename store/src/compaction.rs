@@ -30,16 +30,21 @@ pub(crate) struct PhysicalCompaction {
 }
 
 impl PhysicalCompaction {
-    /// Continues towards the revision that was compacted at the first step. Adds the removal of at
-    /// most `rows_max` rows to the batch, and returns their number.
+    /// Returns the revision up to which this pass removes rows, which is the revision that was
+    /// compacted at the first call. Later compactions wait for the next pass.
+    pub(crate) fn target(&mut self, root: &Root) -> Revision {
+        self.index.get_or_insert_with(|| Compaction::new(Revision(root.compacted))).at()
+    }
+
+    /// Continues towards the [target](Self::target). Adds the removal of at most `rows_max` rows to
+    /// the batch, and returns their number.
     pub(crate) fn step(
         &mut self,
         root: &mut Root,
         batch: &mut WriteBatch,
         rows_max: usize,
     ) -> Result<usize, StorageError> {
-        let target = Revision(root.compacted);
-        let index = self.index.get_or_insert_with(|| Compaction::new(target));
+        let index = self.index.as_mut().expect("the caller has hashed up to the target");
         if !index.is_done() {
             let budget = rows_max.saturating_mul(ROWS_VISITED_PER_ROW_REMOVED);
             self.dropped.extend(root.index.compact(index, budget).into_iter().map(Reverse));

@@ -30,15 +30,21 @@ pub(crate) struct CompactionHashes {
 }
 
 impl CompactionHashes {
-    /// Queues a hash for a compaction at `revision`. `previous_compacted_revision` is the previous
-    /// compacted revision.
+    /// Queues a hash for a compaction at `revision`. `before` is the previous compacted revision.
+    ///
+    /// A hash that the newer hashes would displace is never computed, so that hashing cannot fall
+    /// behind frequent compactions.
     pub(crate) fn compacted(&mut self, revision: i64, before: i64) {
         self.due.push_back((revision, before));
+        if self.due.len() > REMEMBERED_MAX {
+            self.due.pop_front();
+        }
     }
 
-    /// Returns the next revision to hash, with its previous compacted revision.
-    pub(crate) fn next_due(&self) -> Option<(i64, i64)> {
-        self.due.front().copied()
+    /// Returns the next revision to hash that is at most `target`, with its previous compacted
+    /// revision.
+    pub(crate) fn next_due(&self, target: Revision) -> Option<(i64, i64)> {
+        self.due.front().copied().filter(|(revision, _)| *revision <= target.0)
     }
 
     /// Stores the hash of the oldest queued revision and removes that revision from the queue.

@@ -6,6 +6,10 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
+/// The operating system's error number for a block that the disk cannot return. The standard
+/// library has no `ErrorKind` for it.
+pub const EIO: i32 = 5;
+
 /// A failure of this member's storage. It is never part of a replicated response, and it stops the
 /// member.
 #[derive(Debug, Error)]

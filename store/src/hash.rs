@@ -5,21 +5,21 @@
 //! of every change up to the hash revision, in order. It skips the following changes, which
 //! compaction removes, whether or not this member has removed them yet:
 //! - a change at or below the compacted revision that is not among the changes kept at the *hash*
-//!   revision. If that set is empty, nothing is skipped, so the result then depends on the progress
-//!   of physical compaction;
+//!   revision. If that set is empty, etcd hashes all rows that it has, which after its physical
+//!   compaction are those kept at the *compacted* revision;
 //! - a tombstone exactly at the compacted revision.
 //!
 //! The changes kept at a revision are each key's newest change up to that revision, if it is a put.
 //!
 //! For the revisions of its last compactions, a member remembers the hash from before the
-//! compaction: a compaction removes no row until that hash is computed (see `compaction_hashes`).
+//! compaction: a compaction removes no row while that hash is due (see `compaction_hashes`).
 
 use std::ops::ControlFlow;
 
 use prost::Message as _;
 
 use crate::compaction_hashes::HashKv;
-use crate::engine::Direction;
+use crate::engine::{Direction, EngineSnapshot, Space};
 use crate::error::StorageError;
 use crate::format::layout::{first_name, read_name};
 use crate::format::summary::RowSummary;
@@ -33,10 +33,13 @@ const BUCKET: &[u8] = b"key";
 
 /// Hashes the history up to `revision`, which must be within the history, as if the store were
 /// compacted at `compacted`.
-pub(crate) fn hash_kv(root: &Root, revision: i64, compacted: i64) -> Result<HashKv, StorageError> {
-    let mut hashing = IncrementalHash::new(root, revision, compacted);
-    hashing.step(root, HistorySource::Rows, usize::MAX)?;
-    Ok(hashing.hash())
+pub(crate) fn hash_kv(
+    root: &Root,
+    rows: &dyn EngineSnapshot,
+    revision: i64,
+    compacted: i64,
+) -> Result<HashKv, StorageError> {
+    IncrementalHash::new(root, revision, compacted).hash_all(root, rows)
 }
 
 /// Returns the hash of an empty history. Compat: etcd accepts a negative revision, and no changes
@@ -54,15 +57,16 @@ pub(crate) struct IncrementalHash {
     crc: u32,
     revision: i64,
     compacted: i64,
-    keeps_nothing: bool,
+    /// The revision whose kept changes are hashed although they are compacted.
+    kept_at: i64,
     /// The name of the next row to hash.
     next: Vec<u8>,
 }
 
 impl IncrementalHash {
     pub(crate) fn new(root: &Root, revision: i64, compacted: i64) -> Self {
-        let keeps_nothing = is_empty_at(root, revision);
-        Self { crc: crc32c::crc32c(BUCKET), revision, compacted, keeps_nothing, next: Vec::new() }
+        let kept_at = if is_empty_at(root, revision) { compacted } else { revision };
+        Self { crc: crc32c::crc32c(BUCKET), revision, compacted, kept_at, next: Vec::new() }
     }
 
     /// Returns the revision being hashed.
@@ -71,16 +75,11 @@ impl IncrementalHash {
     }
 
     /// Hashes at most `rows_max` more rows, and returns whether all rows have been hashed.
-    pub(crate) fn step(
-        &mut self,
-        root: &Root,
-        source: HistorySource,
-        rows_max: usize,
-    ) -> Result<bool, StorageError> {
+    pub(crate) fn step(&mut self, root: &Root, rows_max: usize) -> Result<bool, StorageError> {
         let from = std::mem::take(&mut self.next);
         let end = first_name(self.revision.saturating_add(1));
         let (mut rows, mut bytes) = (0, 0);
-        source.scan(&*root.engine, &from, Some(&end), &mut |name, row| {
+        HistorySource::Summaries.scan(&*root.engine, &from, Some(&end), &mut |name, row| {
             if rows == rows_max || rows_max != usize::MAX && bytes > STEP_BYTES_MAX {
                 self.next = name.to_vec();
                 return Ok(ControlFlow::Break(()));
@@ -89,6 +88,17 @@ impl IncrementalHash {
             self.hash_row(root, name, &row).map(ControlFlow::Continue)
         })?;
         Ok(self.next.is_empty())
+    }
+
+    /// Hashes the rows themselves, and not their summaries, in one pass.
+    fn hash_all(mut self, root: &Root, rows: &dyn EngineSnapshot) -> Result<HashKv, StorageError> {
+        let end = first_name(self.revision.saturating_add(1));
+        let mut hashed = Ok(());
+        rows.scan(Space::KeyValues, &end, &mut |name, row| {
+            hashed = RowSummary::of(row).and_then(|row| self.hash_row(root, name, &row));
+            if hashed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        })?;
+        hashed.map(|()| self.hash())
     }
 
     /// Returns the hash of the rows read so far.
@@ -108,8 +118,7 @@ impl IncrementalHash {
     ) -> Result<(), StorageError> {
         let (at, tombstone) = read_name(name)?;
         let main = at.main.0;
-        let superseded =
-            main <= self.compacted && !self.keeps_nothing && !self.is_kept(root, at, row.kv.key);
+        let superseded = main <= self.compacted && !self.is_kept(root, at, row.kv.key);
         let is_tombstone_at_compaction = tombstone && main == self.compacted;
         if !(superseded || is_tombstone_at_compaction) {
             self.crc = row.append_to(crc32c::crc32c_append(self.crc, name));
@@ -117,9 +126,9 @@ impl IncrementalHash {
         Ok(())
     }
 
-    /// Returns whether a change is a put and is its key's newest change at the hashed revision.
+    /// Returns whether a change is a put and is its key's newest change at `kept_at`.
     fn is_kept(&self, root: &Root, at: RowRevision, key: &[u8]) -> bool {
-        let state = root.index.get(key, At::Revision(Revision(self.revision)));
+        let state = root.index.get(key, At::Revision(Revision(self.kept_at)));
         state.is_some_and(|state| state.modified == at)
     }
 }
@@ -139,18 +148,17 @@ fn is_empty_at(root: &Root, revision: i64) -> bool {
 
 /// A checksum over all that is replicated, from the rows: the history as `HashKV` sees it, leases,
 /// members, alarms, users and roles. What each member does in its own time does not count.
-pub(crate) fn hash_state(root: &Root) -> Result<u32, StorageError> {
-    Ok(append_other_state(root, hash_kv(root, root.revision, root.compacted)?.hash))
+pub(crate) fn hash_state(root: &Root, rows: &dyn EngineSnapshot) -> Result<u32, StorageError> {
+    Ok(append_other_state(root, hash_kv(root, rows, root.revision, root.compacted)?.hash))
 }
 
 /// Does the same as [`hash_state`], without the members and their alarms.
-pub(crate) fn hash_restorable(root: &Root) -> Result<u32, StorageError> {
-    // This hash must not depend on the progress of the physical compaction.
+pub(crate) fn hash_restorable(root: &Root, rows: &dyn EngineSnapshot) -> Result<u32, StorageError> {
+    // Compat: archives store this hash, which has no special case for a store without keys.
     let hashing = IncrementalHash::new(root, root.revision, root.compacted);
-    let mut hashing = IncrementalHash { keeps_nothing: false, ..hashing };
-    hashing.step(root, HistorySource::Rows, usize::MAX)?;
+    let hash = IncrementalHash { kept_at: root.revision, ..hashing }.hash_all(root, rows)?.hash;
     let (alarms, members) = Default::default();
-    Ok(append_other_state(&Root { alarms, members, ..root.clone() }, hashing.crc))
+    Ok(append_other_state(&Root { alarms, members, ..root.clone() }, hash))
 }
 
 fn append_other_state(root: &Root, mut crc: u32) -> u32 {

@@ -108,8 +108,8 @@ impl Import {
     /// Imports a lease.
     pub fn lease(&mut self, lease: LeaseInfo) -> Result<(), StorageError> {
         let LeaseInfo { id, granted_ttl_s, remaining_ttl_s } = lease;
-        let record = LeaseRecord { granted_ttl_s, remaining_ttl_s };
-        self.put(Space::Leases, &lease_name(id), codec::encode(&record))
+        let record = LeaseRecord::new(granted_ttl_s, remaining_ttl_s);
+        self.put(Space::Leases, &lease_name(id), record.encode())
     }
 
     /// Imports an active alarm.

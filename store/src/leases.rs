@@ -55,6 +55,13 @@ impl Leases {
         self.by_id.get(&id).map(|lease| info(id, lease))
     }
 
+    /// Returns the record of a lease, unless the lease was granted after the log index
+    /// `fence_index`. An index of 0 is no condition.
+    pub(crate) fn record_as_of(&self, id: LeaseId, fence_index: u64) -> Option<LeaseRecord> {
+        let record = self.by_id.get(&id)?.record;
+        (fence_index == 0 || record.granted_index <= fence_index).then_some(record)
+    }
+
     /// Returns all leases, sorted by ID.
     pub(crate) fn all(&self) -> Vec<LeaseInfo> {
         self.by_id.iter().map(|(id, lease)| info(*id, lease)).collect()
@@ -124,7 +131,7 @@ impl Leases {
 }
 
 fn info(id: LeaseId, lease: &LeaseEntry) -> LeaseInfo {
-    let LeaseRecord { granted_ttl_s, remaining_ttl_s } = lease.record;
+    let LeaseRecord { granted_ttl_s, remaining_ttl_s, .. } = lease.record;
     LeaseInfo { id, granted_ttl_s, remaining_ttl_s }
 }
 
@@ -132,7 +139,7 @@ fn info(id: LeaseId, lease: &LeaseEntry) -> LeaseInfo {
 mod tests {
     use super::*;
 
-    const RECORD: LeaseRecord = LeaseRecord { granted_ttl_s: 60, remaining_ttl_s: 0 };
+    const RECORD: LeaseRecord = LeaseRecord::new(60, 0);
 
     #[test]
     fn a_key_has_at_most_one_lease() {

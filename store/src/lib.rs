@@ -24,6 +24,7 @@ mod compare;
 mod controls;
 mod counters;
 mod digest;
+mod disk_reserve;
 mod error;
 mod event;
 mod fetch;
@@ -47,16 +48,19 @@ mod view;
 
 pub use compaction_hashes::HashKv;
 pub use counters::OperationCounts;
-pub use error::StorageError;
+pub use disk_reserve::DiskReserve;
+pub use error::{EIO, StorageError};
 pub use event::{Event, EventKind, EventLimits, RevisionEvents};
 pub use import::{Import, ImportedHead};
 pub use leases::LeaseInfo;
+pub use open::verify_state;
 pub use outcome::{
     AppliedBatch, ApplyError, AuthEffect, OtherEffect, Outcome, Response, ResponseMode,
 };
 pub use read_error::ReadError;
 pub use reader::Reader;
 pub use reader::export::{Export, ExportedHead, VisitChange};
+pub use reader::pinned::{PinSource, PinnedReader};
 pub use root::{AppliedState, StoredMembership};
 pub use sizes::Sizes;
 pub use store::{CompactProgress, Store, StoreOptions};

@@ -5,8 +5,16 @@ use crate::engine::Space;
 /// The state machine version that this release implements. A batch or command that requires a
 /// higher version stops the member. Raise it whenever a command or membership entry produces a
 /// different state than in the previous release. Version 2: a membership may contain voters that
-/// have no vote yet. Version 3: see [`CONTROLS_VERSION`].
-pub const STATE_MACHINE_VERSION: u32 = 3;
+/// have no vote yet. Version 3: see [`CONTROLS_VERSION`]. Version 4: see [`IDENTITY_VERSION`].
+pub const STATE_MACHINE_VERSION: u32 = 4;
+
+/// The state machine version of release 0.4.0, in which the membership holds the members' data
+/// marks. The leader raises the cluster to it as soon as every member supports it.
+pub const IDENTITY_VERSION: u32 = 4;
+
+/// The state machine version from which a lease records the log index of its grant, and a command
+/// may have a fence index.
+pub const LEASE_FENCE_VERSION: u32 = 4;
 
 /// The state machine version that has client limits, prefix quotas and repairs.
 pub const CONTROLS_VERSION: u32 = 3;
@@ -42,8 +50,8 @@ const _: () = assert!(TXN_DEPTH_MAX * 2 + ENVELOPE_DEPTH_MAX < DECODE_DEPTH_MAX)
 /// The maximum number of rows fetched from the engine in one call.
 pub(crate) const FETCH_ROWS_MAX: usize = 1024;
 
-/// The maximum number of attempts for a read that is retried because a concurrent compaction
-/// removed its rows.
+/// The maximum number of attempts to pin a state. An attempt fails if a compaction is applied
+/// meanwhile.
 pub(crate) const READ_ATTEMPTS_MAX: usize = 16;
 
 /// The maximum decoded size of a stored state record. The membership is the largest record.

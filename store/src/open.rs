@@ -30,6 +30,22 @@ use crate::sizes::row_bytes;
 use crate::summaries::HistorySource;
 use crate::types::{Digest, LeaseId, LogId, MemberId, Revision, RowRevision};
 
+const SUMMARIES_DIFFER: &str = "the history differs from its summaries";
+
+/// Reads every row of a state that is not in use, makes all checks that opening it would make, and
+/// returns its applied position.
+///
+/// *Errors*: the errors of opening a store, and damage that an open store would only record.
+pub fn verify_state(engine: Arc<dyn Engine>) -> Result<AppliedState, StorageError> {
+    // Loading reads all other spaces, but skips outdated summaries.
+    for_each_row(&*engine, Space::Meta, &mut |_, _| Ok(()))?;
+    let root = open(engine)?;
+    match root.damage.get() {
+        Some(_) => Err(StorageError::Damaged(SUMMARIES_DIFFER.to_owned())),
+        None => Ok(root.applied_state()),
+    }
+}
+
 /// Loads the whole state from an engine, and verifies every row.
 pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Root, StorageError> {
     load(engine, true)
@@ -71,7 +87,7 @@ pub(crate) fn load(engine: Arc<dyn Engine>, verifies_values: bool) -> Result<Roo
         )));
     }
     for_each_row(&*engine, Space::Leases, &mut |name, row| {
-        let record: LeaseRecord = codec::decode("a lease", row)?;
+        let record = LeaseRecord::decode(row)?;
         root.leases.set(read_lease_name(name)?, record);
         Ok(())
     })?;
@@ -93,8 +109,7 @@ pub(crate) fn load(engine: Arc<dyn Engine>, verifies_values: bool) -> Result<Roo
         root.is_summarized = HistorySource::Summaries.checksum(&*engine)? == expected;
         // An earlier release may have removed rows in a compaction that it did not finish.
         if !root.is_summarized && root.finished == root.compacted {
-            let problem = "the history differs from its summaries";
-            root.record_damage(&StorageError::Damaged(problem.to_owned()));
+            root.record_damage(&StorageError::Damaged(SUMMARIES_DIFFER.to_owned()));
         }
     }
     read_history(&mut root)?;

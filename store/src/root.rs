@@ -5,6 +5,7 @@
 //! the batch being applied, unless a newer root has compacted it. A clone is cheap, and a published
 //! root never changes.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -81,6 +82,9 @@ pub(crate) struct Root {
     pub(crate) hashes: Arc<CompactionHashes>,
     /// The row cache. It is local to this process and not part of the replicated state.
     pub(crate) recent_rows: Arc<RecentRows>,
+    /// Whether a copy of another cluster replaces this history in the same engine, so that a row
+    /// may be missing or belong to a different change.
+    pub(crate) is_discarded: Arc<AtomicBool>,
     pub(crate) state_machine_version: u32,
     pub(crate) auth: AuthState,
     pub(crate) controls: Controls,
@@ -109,10 +113,24 @@ impl Root {
             counters: Arc::default(),
             damage: Arc::default(),
             hashes: Arc::default(),
+            is_discarded: Arc::default(),
             state_machine_version: FIRST_STATE_MACHINE_VERSION,
             auth: AuthState::default(),
             controls: Controls::default(),
         }
+    }
+
+    pub(crate) fn is_discarded(&self) -> bool {
+        self.is_discarded.load(Ordering::SeqCst)
+    }
+
+    /// Marks the history of all earlier roots as discarded.
+    ///
+    /// Order: this precedes the removal of their rows, which a reader would take for damage.
+    pub(crate) fn discard_earlier_roots(&mut self) {
+        std::mem::take(&mut self.is_discarded).store(true, Ordering::SeqCst);
+        self.hashes = Arc::default();
+        self.recent_rows = Arc::new(RecentRows::new(self.engine.row_cache_bytes()));
     }
 
     /// Records a read error if it indicates that the files are corrupt.

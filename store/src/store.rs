@@ -24,7 +24,7 @@ use crate::open;
 use crate::outcome::{AppliedBatch, ResponseMode};
 use crate::reader::Reader;
 use crate::root::{AppliedState, Root};
-use crate::summaries::{HistorySource, SummaryRebuild};
+use crate::summaries::SummaryRebuild;
 use crate::types::{LogId, MemberId, Revision};
 
 /// The options of a store. No option may change the effect of entries.
@@ -172,12 +172,14 @@ impl Store {
     /// inspected again.
     pub fn compact_step(&mut self, rows_max: usize) -> Result<CompactProgress, StorageError> {
         let rows_max = rows_max.max(1);
-        let hashed_max = rows_max.saturating_mul(ROWS_VISITED_PER_ROW_REMOVED);
-        if !self.rebuild_summaries()? || !self.hash_pending_compactions(hashed_max)? {
+        if !self.rebuild_summaries()? {
             return Ok(CompactProgress::Working { rows: 0 });
         }
         if self.root.finished >= self.root.compacted {
             return Ok(CompactProgress::Idle);
+        }
+        if !self.hash_pending_compactions(rows_max.saturating_mul(ROWS_VISITED_PER_ROW_REMOVED))? {
+            return Ok(CompactProgress::Working { rows: 0 });
         }
         let mut root = (*self.root).clone();
         let mut batch = WriteBatch::new();
@@ -217,16 +219,17 @@ impl Store {
         Ok(true)
     }
 
-    /// Continues the hashes that must be computed before compacted rows are removed, and returns
-    /// whether they are all done.
+    /// Continues the hashes that must be computed before the current pass removes rows, and returns
+    /// whether they are all done. The hashes of later compactions do not cover those rows.
     fn hash_pending_compactions(&mut self, rows_max: usize) -> Result<bool, StorageError> {
-        while let Some((revision, before)) = self.root.hashes.next_due() {
+        let target = self.compaction.target(&self.root);
+        while let Some((revision, before)) = self.root.hashes.next_due(target) {
             let hashing = match self.hashing.take() {
                 Some(hashing) if hashing.revision() == revision => hashing,
                 _ => IncrementalHash::new(&self.root, revision, before),
             };
             let hashing = self.hashing.insert(hashing);
-            if !hashing.step(&self.root, HistorySource::Summaries, rows_max)? {
+            if !hashing.step(&self.root, rows_max)? {
                 return Ok(false);
             }
             let mut root = (*self.root).clone();

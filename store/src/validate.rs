@@ -81,15 +81,19 @@ pub fn is_read_only(request: &TxnRequest) -> bool {
     request.success.iter().all(reads) && request.failure.iter().all(reads)
 }
 
-/// Returns whether every range requests a serializable read, in which case a read-only transaction
-/// needs no read index.
+/// Returns whether a read-only transaction needs no read index: it has a range, and all of its
+/// ranges request a serializable read.
+///
+/// Compat: etcd also skips the read index for a transaction that only compares, although its client
+/// has not requested that.
 pub fn is_serializable(request: &TxnRequest) -> bool {
     let serializable = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(range)) => range.serializable,
         Some(Request::RequestTxn(txn)) => is_serializable(txn),
         _ => false,
     };
-    request.success.iter().all(serializable) && request.failure.iter().all(serializable)
+    let mut operations = request.success.iter().chain(&request.failure).peekable();
+    operations.peek().is_some() && operations.all(serializable)
 }
 
 fn check_key(key: &[u8]) -> Result<(), EtcdError> {
@@ -285,6 +289,9 @@ mod tests {
         assert!(!is_read_only(&txn(Vec::new(), vec![inner])));
         assert!(is_serializable(&txn(vec![range(true)], vec![range(true)])));
         assert!(!is_serializable(&txn(vec![range(true)], vec![range(false)])));
+        assert!(is_serializable(&txn(Vec::new(), vec![range(true)])));
+        assert!(!is_serializable(&txn(Vec::new(), Vec::new())));
+        assert!(!is_serializable(&nested(2)));
     }
 
     proptest! {

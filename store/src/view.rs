@@ -2,14 +2,12 @@
 //! engine yet.
 //!
 //! Invariant: every row in the index can be found unless the root is too old (`Missing`). A reader
-//! then retries on a newer root. The writer always has the newest root, so for the writer a missing
-//! row stops the member.
-
-use std::cell::Cell;
+//! then retries on a newer root, with pinned rows. The writer always has the newest root, so for
+//! the writer a missing row stops the member.
 
 use bytes::Bytes;
 
-use crate::engine::Space;
+use crate::engine::{EngineSnapshot, Space};
 use crate::error::StorageError;
 use crate::fetch;
 use crate::format::layout::put_name;
@@ -48,16 +46,14 @@ pub(crate) struct View<'a> {
     /// The newest visible revision: the root's revision, or the next revision inside a transaction
     /// that has written.
     pub(crate) revision: i64,
-    /// Records the oldest revision read, for readers whose root may be compacted meanwhile.
-    pub(crate) oldest: Option<&'a Cell<i64>>,
+    /// A snapshot that still has the rows which a later compaction has removed from the engine.
+    pub(crate) pinned: Option<&'a dyn EngineSnapshot>,
 }
 
 impl<'a> View<'a> {
-    /// Creates a view for a reader. After the read, `oldest` holds the oldest revision that was
-    /// read.
-    pub(crate) fn new(root: &'a Root, oldest: &'a Cell<i64>) -> Self {
-        oldest.set(root.revision);
-        Self { root, pending: &[], revision: root.revision, oldest: Some(oldest) }
+    /// Creates a view for a reader.
+    pub(crate) fn new(root: &'a Root) -> Self {
+        Self { root, pending: &[], revision: root.revision, pinned: None }
     }
 
     /// Resolves the revision of a request, where 0 and below mean the latest. *Errors*: the
@@ -70,16 +66,8 @@ impl<'a> View<'a> {
         if revision < self.root.compacted {
             return Err(ViewError::Compacted);
         }
-        self.record_oldest_revision(revision);
         let latest = revision == self.revision;
         Ok((revision, if latest { At::Latest } else { At::Revision(Revision(revision)) }))
-    }
-
-    /// Records that the read depends on rows from this revision on, including superseded rows.
-    pub(crate) fn record_oldest_revision(&self, revision: i64) {
-        if let Some(oldest) = self.oldest {
-            oldest.set(oldest.get().min(revision));
-        }
     }
 
     /// Returns the encoded `KeyValue` of a put.
@@ -91,7 +79,7 @@ impl<'a> View<'a> {
             return Ok(row);
         }
         let row = self.root.engine.get(Space::KeyValues, &put_name(at))?;
-        let row = row.ok_or(ViewError::Missing(at))?;
+        let row = row.map_or_else(|| self.removed_row(at), Ok)?;
         self.root.recent_rows.insert(at, &row);
         Ok(row)
     }
@@ -105,7 +93,14 @@ impl<'a> View<'a> {
             return wanted.iter().map(|at| self.row(*at)).collect();
         }
         let found = fetch::rows(&*self.root.engine, wanted)?;
-        found.into_iter().zip(wanted).map(|(row, at)| row.ok_or(ViewError::Missing(*at))).collect()
+        let found = found.into_iter().zip(wanted);
+        found.map(|(row, at)| row.map_or_else(|| self.removed_row(*at), Ok)).collect()
+    }
+
+    /// Returns a row that the engine no longer has.
+    fn removed_row(&self, at: RowRevision) -> Result<Bytes, ViewError> {
+        let Some(pinned) = self.pinned else { return Err(ViewError::Missing(at)) };
+        pinned.get(Space::KeyValues, &put_name(at))?.ok_or(ViewError::Missing(at))
     }
 
     /// Returns the length of the key and the value of a put, if possible without reading the value.

@@ -1,25 +1,20 @@
 //! A batch of one group's events from one or more revisions, encoded once for all of the group's
 //! watchers.
 //!
-//! Invariants: a batch never splits a revision, and is sent as one response. A batch without
-//! previous values is encoded when it is created. A batch with previous values is encoded by its
-//! first reader, in that reader's task, because those values are read from history. The encoded
-//! bytes are cached for other readers only if they fit into the batch's accounted size; otherwise a
-//! small event with a large previous value could exceed every limit. Events are cloned out of their
-//! revision, so a batch keeps only its own events in memory.
+//! Invariants: a batch never splits a revision. A batch without previous values is encoded when it
+//! is created, and is sent as one response. A batch with previous values is encoded by its readers
+//! (see [`crate::previous`]), and never owns those values, so its weight is its real size. Events
+//! are cloned out of their revision, so a batch keeps only its own events in memory.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use proto::mvccpb::event::EventType;
 use proto::spliced::{EncodedEvents, EncodedEventsBuilder};
-use store::{Event, EventKind, ReadError, Revision, RevisionEvents};
+use store::{Event, EventKind, Revision, RevisionEvents};
 
-use crate::history::History;
-use crate::limits::{
-    BATCH_OVERHEAD_BYTES, DELETES_WITH_PREVIOUS_MAX, PREVIOUS_OF_DELETE_BYTES,
-    PREVIOUS_OF_PUT_BYTES,
-};
+use crate::limits::BATCH_OVERHEAD_BYTES;
 
 /// A group's events that are delivered together.
 #[derive(Debug)]
@@ -40,7 +35,33 @@ pub(crate) struct EventBatch {
 #[derive(Debug)]
 enum Body {
     Encoded(EncodedEvents),
-    WithPrevious { events: Vec<(Revision, Event)>, encoded: OnceLock<EncodedEvents> },
+    WithPrevious { events: Vec<(Revision, Event)>, shared: Mutex<Vec<(usize, Weak<Run>)>> },
+}
+
+/// Consecutive events of a batch with their previous values, up to the revision that fills a
+/// response. All streams that need a run at the same time share its reads and its memory.
+#[derive(Debug, Default)]
+pub(crate) struct Run {
+    /// The events that have been read, until the run is complete.
+    pub(crate) partial: Mutex<EventPieces>,
+    /// The encoded events of the complete run, and their number.
+    pub(crate) complete: OnceLock<(EncodedEvents, usize)>,
+}
+
+/// Encoded events that are still to be concatenated.
+#[derive(Debug, Default)]
+pub(crate) struct EventPieces {
+    pub(crate) pieces: Vec<EncodedEvents>,
+    pub(crate) bytes: usize,
+    pub(crate) events: usize,
+}
+
+impl EventPieces {
+    pub(crate) fn push(&mut self, piece: EncodedEvents, events: usize) {
+        self.bytes += piece.len();
+        self.events += events;
+        self.pieces.push(piece);
+    }
 }
 
 impl EventBatch {
@@ -57,54 +78,58 @@ impl EventBatch {
         if is_last { self.weight_bytes } else { BATCH_OVERHEAD_BYTES }
     }
 
-    /// Returns whether the batch is already encoded, so that its size is known. Previous values are
-    /// read later and may be large.
-    pub(crate) fn is_encoded(&self) -> bool {
-        matches!(self.body, Body::Encoded(_))
+    /// Returns whether any queue holds the batch.
+    pub(crate) fn is_queued(&self) -> bool {
+        self.holders.load(Ordering::Acquire) > 0
     }
 
-    /// Returns the encoded events, reading previous values from history if needed.
-    ///
-    /// *Errors*: the member's storage failed. Compacted previous values are omitted.
-    pub(crate) fn encoded(&self, history: &dyn History) -> Result<EncodedEvents, ReadError> {
-        let (events, cell) = match &self.body {
-            Body::Encoded(encoded) => return Ok(encoded.clone()),
-            Body::WithPrevious { events, encoded } => (events, encoded),
-        };
-        if let Some(encoded) = cell.get() {
-            return Ok(encoded.clone());
+    /// Returns the encoded events, unless they need previous values.
+    pub(crate) fn encoded(&self) -> Option<&EncodedEvents> {
+        match &self.body {
+            Body::Encoded(encoded) => Some(encoded),
+            Body::WithPrevious { .. } => None,
         }
-        let mut builder = EncodedEventsBuilder::with_capacity(self.weight_bytes);
-        for (revision, event) in events {
-            let previous = read_previous_value(history, *revision, event)?;
-            builder.push(kind(event.kind), &event.kv, previous.as_deref());
+    }
+
+    /// Returns the events that need previous values.
+    pub(crate) fn unencoded_events(&self) -> &[(Revision, Event)] {
+        match &self.body {
+            Body::Encoded(_) => &[],
+            Body::WithPrevious { events, .. } => events,
         }
-        let encoded = builder.finish();
-        if encoded.len() <= self.weight_bytes {
-            // If another reader has filled the cache first, it stored the same bytes.
-            let _ = cell.set(encoded.clone());
+    }
+
+    /// Returns the run that begins with this event. It is empty unless another reader keeps it
+    /// alive.
+    pub(crate) fn run_at(&self, position: usize) -> Arc<Run> {
+        let Body::WithPrevious { shared, .. } = &self.body else { return Arc::default() };
+        let mut shared = shared.lock();
+        if let Some(run) = shared.iter().filter(|it| it.0 == position).find_map(|it| it.1.upgrade())
+        {
+            return run;
         }
-        Ok(encoded)
+        let run = Arc::default();
+        shared.retain(|(_, run)| run.strong_count() > 0);
+        shared.push((position, Arc::downgrade(&run)));
+        run
     }
 }
 
-fn read_previous_value(
-    history: &dyn History,
-    revision: Revision,
-    event: &Event,
-) -> Result<Option<bytes::Bytes>, ReadError> {
-    if event.created {
-        return Ok(None);
+/// Concatenates encoded events. A single piece is not copied.
+pub(crate) fn concatenate<'a>(
+    pieces: impl Iterator<Item = &'a EncodedEvents> + Clone,
+) -> EncodedEvents {
+    let mut first_two = pieces.clone();
+    if let (Some(single), None) = (first_two.next(), first_two.next()) {
+        return single.clone();
     }
-    match history.value_at(&event.key, Revision(revision.0 - 1)) {
-        Ok(value) => Ok(value),
-        // Compat: etcd omits the previous value if it has been compacted.
-        Err(ReadError::Compacted { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
+    let bytes = pieces.clone().map(EncodedEvents::len).sum();
+    let mut builder = EncodedEventsBuilder::with_capacity(bytes);
+    pieces.for_each(|piece| builder.push_encoded(piece));
+    builder.finish()
 }
 
-fn kind(kind: EventKind) -> EventType {
+pub(crate) fn kind(kind: EventKind) -> EventType {
     match kind {
         EventKind::Put => EventType::Put,
         EventKind::Delete => EventType::Delete,
@@ -149,16 +174,12 @@ impl<'a> Encoder<'a> {
     /// Returns how many of the events go into the first batch: whole revisions, until the size
     /// limit is reached.
     fn first_batch_len(&self, picks: &[EventPosition], prev_kv: bool) -> usize {
-        let (mut bytes, mut deletes) = (0, 0);
+        let mut bytes = 0;
         for (place, pick) in picks.iter().enumerate() {
-            let full = bytes >= self.response_bytes_max
-                || (prev_kv && deletes >= DELETES_WITH_PREVIOUS_MAX);
-            if full && picks[place - 1].0 != pick.0 {
+            if bytes >= self.response_bytes_max && picks[place - 1].0 != pick.0 {
                 return place;
             }
-            let event = self.event(*pick);
-            bytes += weight(event, prev_kv);
-            deletes += usize::from(event.kind == EventKind::Delete);
+            bytes += weight(self.event(*pick), prev_kv);
         }
         picks.len()
     }
@@ -169,7 +190,7 @@ impl<'a> Encoder<'a> {
         let body = match prev_kv {
             true => Body::WithPrevious {
                 events: picks.iter().map(|pick| self.event_with_revision(*pick)).collect(),
-                encoded: OnceLock::new(),
+                shared: Mutex::default(),
             },
             false => Body::Encoded(self.join(picks)),
         };
@@ -217,13 +238,10 @@ impl<'a> Encoder<'a> {
     }
 }
 
-/// Returns the accounted size of an event. It is an estimate if the previous value is still to be
-/// read. *Units*: bytes.
+/// Returns the memory that an event takes in a batch. *Units*: bytes.
 fn weight(event: &Event, prev_kv: bool) -> usize {
-    let encoded = EncodedEvents::one_len(kind(event.kind), &event.kv, None);
-    match (prev_kv, event.kind) {
-        (false, _) => encoded,
-        (true, EventKind::Put) => 2 * encoded + PREVIOUS_OF_PUT_BYTES,
-        (true, EventKind::Delete) => encoded + PREVIOUS_OF_DELETE_BYTES,
+    match prev_kv {
+        true => event.kv.len() + size_of::<(Revision, Event)>(),
+        false => EncodedEvents::one_len(kind(event.kind), &event.kv, None),
     }
 }

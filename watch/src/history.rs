@@ -11,8 +11,8 @@ pub trait History: Send + Sync {
     /// Returns the current revision.
     fn revision(&self) -> Revision;
 
-    /// Returns the compacted revision. Events below it are gone, but events at it are still
-    /// available.
+    /// Returns the compacted revision. Events below it are gone, but [`History::events`] must
+    /// accept this revision itself; otherwise a watcher there would be neither served nor canceled.
     fn compacted_revision(&self) -> Revision;
 
     /// Returns the events of revisions `from..=to` up to the limits, but at least one revision if
@@ -42,7 +42,7 @@ impl History for Reader {
     }
 
     fn compacted_revision(&self) -> Revision {
-        Reader::compacted_revision(self)
+        self.oldest_event_revision()
     }
 
     fn events(

@@ -4,8 +4,9 @@
 //! - `published` never decreases, and a live watcher receives every later revision that matches it.
 //! - Published ≤ applied: a revision is visible in history before it is published here.
 //! - A publish is atomic: a watcher becomes live before or after it, never during it.
-//! - The cost of a publish is bounded by its events, the matching groups and their streams. It
-//!   never waits for a client or reads history.
+//! - The cost of a publish is bounded by its events, the matching groups and their streams, plus
+//!   two passes over all streams if their queues are too large. It never waits for a client or
+//!   reads history.
 //!
 //!
 //! The hub must not know how responses are read, only that a full queue makes its stream fall
@@ -21,6 +22,7 @@ use crate::counters::Counters;
 use crate::history::History;
 use crate::limits::Limits;
 use crate::output::WatchOutput;
+use crate::previous::PreviousValues;
 use crate::registry::{Registry, SharedHub};
 use crate::scan::Scanner;
 use crate::stream::Stream;
@@ -39,6 +41,7 @@ impl Hub {
         limits.assert_valid();
         let registry = Registry::new(history.revision());
         let counters = Arc::default();
+        let previous_values = PreviousValues::new(Arc::clone(&history), limits.response_bytes_max);
         Self {
             shared: Arc::new(SharedHub {
                 history,
@@ -46,6 +49,7 @@ impl Hub {
                 counters,
                 registry: Mutex::new(registry),
                 scanner: Scanner::default(),
+                previous_values,
             }),
         }
     }
@@ -71,9 +75,7 @@ impl Hub {
         for pair in fresh.windows(2) {
             assert_eq!(pair[0].revision.0 + 1, pair[1].revision.0, "a revision is skipped");
         }
-        registry.fan_out(fresh, &self.shared);
-        registry.published = newest.revision;
-        registry.release_future();
+        registry.publish(fresh, &self.shared);
     }
 
     /// Notifies the hub that a snapshot advanced the state to `revision` without publishing events.
@@ -87,7 +89,6 @@ impl Hub {
         let mut registry = self.shared.registry.lock();
         if revision > registry.published {
             registry.jump(revision, &self.shared);
-            registry.release_future();
         }
     }
 
@@ -120,6 +121,21 @@ impl Hub {
             bytes_max: self.shared.limits.catch_up_bytes_max,
         };
         self.shared.scanner.step(&*self.shared.history, limits)
+    }
+
+    /// Waits until a stream needs previous values. One task calls this and
+    /// [`Hub::previous_values_step`] in a loop. It should not be the task that scans, because live
+    /// watchers would then wait for watchers that are behind.
+    pub async fn wait_for_previous_values(&self) {
+        self.shared.previous_values.wait().await;
+    }
+
+    /// Reads a bounded number of previous values for the streams that wait for them. Returns false
+    /// if no stream was waiting.
+    ///
+    /// *Blocking*: reads the disk, so do not call it on a thread that serves clients.
+    pub fn previous_values_step(&self) -> bool {
+        self.shared.previous_values.step()
     }
 
     /// Returns the revision up to which events have been published.

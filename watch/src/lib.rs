@@ -5,8 +5,9 @@
 //!  apply task ── Hub::publish ──► groups (interval index) ──► one bounded queue per stream
 //!                                                                   │
 //!  client task ◄── WatchOutput::next ◄──────────────────────────────┘
-//!                        ▲ when behind
-//!  scan task ──── Hub::scan_step: one read of History for all streams
+//!                        ▲
+//!  scan task ──── Hub::scan_step: one read of History for all streams that are behind
+//!  value task ─── Hub::previous_values_step: previous values, unless a response needs only a few
 //! ```
 //!
 //! Invariants:
@@ -15,7 +16,7 @@
 //! - Published ≤ applied: [`Hub::publish`] asserts that the revision is already in [`History`].
 //! - Publishing never waits for a client: it encodes events, pushes them onto bounded queues and
 //!   wakes the readers. A full queue is emptied, and its watchers get the missing events from
-//!   [`History`].
+//!   [`History`]. If all queues together are too large, the largest is emptied.
 //! - A watcher is in exactly one mode: *live* (its group pushes to its stream's queue), *behind*
 //!   (it reads history and has nothing queued), or *future* (its start revision is not reached and
 //!   it has nothing queued).
@@ -41,6 +42,7 @@ mod interest;
 mod interval;
 mod limits;
 mod output;
+mod previous;
 mod queue;
 mod registry;
 mod response;

@@ -1,8 +1,8 @@
 //! The limits of this crate, in one place.
 //!
 //! Invariant: whatever its client does, a stream holds at most `queue_bytes_max` of queued events
-//! (or a single larger batch), `control_responses_max` responses to requests, and the history and
-//! responses of one catch-up round.
+//! (or a single larger batch), `control_responses_max` responses to requests, the history and
+//! responses of one catch-up round, and one response with previous values.
 
 /// Limits on the memory and the work per step of a hub and its streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,8 +16,8 @@ pub struct Limits {
     /// The maximum number of queued event batches and periodic progress notifications per stream.
     /// Beyond it, the stream's watchers fall behind.
     pub queue_items_max: usize,
-    /// The maximum size queued across all streams, counting shared events once. Beyond it, a slow
-    /// stream falls behind even if its own queue is not full. *Units*: bytes.
+    /// The maximum size queued across all streams, counting shared events once. Beyond it, the
+    /// streams with the largest queues fall behind. *Units*: bytes.
     pub hub_queue_bytes_max: usize,
     /// The maximum number of unread responses to requests per stream. Beyond it, further requests
     /// wait.
@@ -25,8 +25,8 @@ pub struct Limits {
     /// The maximum number of revisions per history read and per catch-up round. Source: etcd sends
     /// at most 1000 at once.
     pub catch_up_revisions_max: usize,
-    /// The maximum size of one history read, and of the responses of one catch-up round. *Units*:
-    /// bytes.
+    /// The maximum size of one history read, and of the events of one catch-up round without their
+    /// previous values. *Units*: bytes.
     pub catch_up_bytes_max: usize,
     /// The maximum number of a stream's watchers in one catch-up round.
     pub catch_up_watchers_max: usize,
@@ -43,15 +43,17 @@ const MIB: usize = 1024 * KIB;
 /// The accounted overhead of a queued batch, in addition to its events. *Units*: bytes.
 pub(crate) const BATCH_OVERHEAD_BYTES: usize = 256;
 
-/// The bytes reserved for the previous value of a put, in addition to the size of the new value.
-pub(crate) const PREVIOUS_OF_PUT_BYTES: usize = 256;
+/// The number of events whose previous values are read without a break. A stream's own task reads
+/// no more than these for a response.
+pub(crate) const PREVIOUS_TURN_EVENTS_MAX: usize = 128;
 
-/// The bytes reserved for the previous value of a delete, whose size is unknown until it is read.
-pub(crate) const PREVIOUS_OF_DELETE_BYTES: usize = 4 * KIB;
+/// The number of turns in one step of reading previous values, which share the cost of a switch to
+/// another thread.
+pub(crate) const PREVIOUS_TURNS_PER_STEP: usize = 32;
 
-/// The number of deletes with previous values after which a response ends with its current
-/// revision.
-pub(crate) const DELETES_WITH_PREVIOUS_MAX: usize = 32;
+/// The size of the newest events with previous values that are kept for other streams of the same
+/// group. *Units*: bytes.
+pub(crate) const PREVIOUS_CACHE_BYTES_MAX: usize = 8 * MIB;
 
 /// The number of watchers that a closing stream removes per lock acquisition, so that publishing is
 /// not blocked for long.

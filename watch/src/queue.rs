@@ -140,14 +140,24 @@ impl Queue {
         self.items.is_empty()
     }
 
-    /// Returns whether adding `bytes` would exceed a limit. A queue without counted items always
-    /// accepts one, however large.
+    /// Returns the size of the queued events, including those that other queues share.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Returns the first revision of the batch that has been queued longest.
+    pub(crate) fn oldest_revision(&self) -> Option<Revision> {
+        self.items.iter().find_map(|item| match item {
+            Item::Events(_, batch) => Some(batch.first),
+            _ => None,
+        })
+    }
+
+    /// Returns whether adding `bytes` would exceed a limit of this queue. A queue without counted
+    /// items always accepts one, however large.
     pub(crate) fn is_full_for(&self, bytes: usize, limits: &Limits) -> bool {
-        let hub_bytes = usize::try_from(self.counters.pending_bytes.get()).unwrap_or(usize::MAX);
-        self.counted > 0
-            && (self.bytes + bytes > limits.queue_bytes_max
-                || self.counted >= limits.queue_items_max
-                || hub_bytes > limits.hub_queue_bytes_max)
+        let is_too_large = self.bytes + bytes > limits.queue_bytes_max;
+        self.counted > 0 && (is_too_large || self.counted >= limits.queue_items_max)
     }
 }
 

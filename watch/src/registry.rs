@@ -2,7 +2,7 @@
 //!
 //! Invariant: the registry is locked before a stream, never after it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use crate::counters;
 use crate::groups::{Group, Groups};
 use crate::history::History;
 use crate::limits::{CLOSE_SLICE, Limits};
+use crate::previous::PreviousValues;
 use crate::scan::Scanner;
 use crate::stream::{Push, Stream, StreamId, StreamState};
 use crate::watcher::{GroupId, Mode, Serial, Watcher};
@@ -24,6 +25,7 @@ pub(crate) struct SharedHub {
     pub(crate) counters: Arc<counters::Live>,
     pub(crate) registry: Mutex<Registry>,
     pub(crate) scanner: Scanner,
+    pub(crate) previous_values: PreviousValues,
 }
 
 /// The state protected by the hub's lock.
@@ -47,7 +49,6 @@ impl SharedHub {
     /// Removes a stream with its watchers and queue. It works in chunks, so that it does not block
     /// publishing for long.
     pub(crate) fn close(&self, stream: &Arc<Stream>) {
-        self.registry.lock().streams.remove(&stream.id);
         stream.state.lock().closed = true;
         stream.requests.close();
         loop {
@@ -55,7 +56,9 @@ impl SharedHub {
             let mut state = stream.state.lock();
             let ids: Vec<i64> = state.watchers.keys().copied().take(CLOSE_SLICE).collect();
             if ids.is_empty() {
+                // Order: the stream stays listed while its queue counts towards the hub's limit.
                 while state.queue.pop().is_some() {}
+                registry.streams.remove(&stream.id);
                 break;
             }
             ids.into_iter().for_each(|id| {
@@ -146,7 +149,55 @@ impl Registry {
         true
     }
 
-    pub(crate) fn fan_out(&mut self, fresh: &[RevisionEvents], shared: &SharedHub) {
+    /// Queues the events of the next revisions, which must be consecutive, and advances
+    /// `published`.
+    pub(crate) fn publish(&mut self, mut fresh: &[RevisionEvents], shared: &SharedHub) {
+        let before = self.published;
+        // The previous publish may have spared a queue that its client has not read since.
+        self.empty_largest_queues(before, shared);
+        while let Some(newest) = fresh.last() {
+            // A future watcher becomes live just before its start, so no batch may span that start.
+            let start = self.future.first_key_value().map(|((start, _), _)| start.0);
+            let last = start.map_or(newest.revision, |it| newest.revision.min(Revision(it - 1)));
+            let (now, later) = fresh.split_at(fresh.partition_point(|it| it.revision <= last));
+            self.fan_out(now, shared);
+            self.published = last;
+            self.release_future();
+            fresh = later;
+        }
+        self.empty_largest_queues(before, shared);
+    }
+
+    /// Makes the streams with the largest queues fall behind, until all queues together fit into
+    /// the hub's limit. Stops at a queue whose events are all newer than `before`, because its
+    /// client has had no chance to read them.
+    fn empty_largest_queues(&mut self, before: Revision, shared: &SharedHub) {
+        let bytes_max = shared.limits.hub_queue_bytes_max as u64;
+        let is_full = || shared.counters.pending_bytes.get() > bytes_max;
+        if !is_full() {
+            return;
+        }
+        let sizes = self.streams.values().map(|it| (it.state.lock().queue.bytes(), it.id));
+        let mut sizes: BinaryHeap<_> = sizes.filter(|(bytes, _)| *bytes > 0).collect();
+        while is_full()
+            && let Some((_, id)) = sizes.pop()
+        {
+            let stream = &self.streams[&id];
+            let mut state = stream.state.lock();
+            match state.queue.oldest_revision() {
+                Some(oldest) if oldest > before => return,
+                Some(_) => shared.counters.overflows_total.add(1),
+                None => continue,
+            }
+            for group in state.drop_events() {
+                self.groups.leave(group, id);
+            }
+            drop(state);
+            stream.wake.notify_one();
+        }
+    }
+
+    fn fan_out(&mut self, fresh: &[RevisionEvents], shared: &SharedHub) {
         let mut encoder = Encoder::new(fresh, shared.limits.response_bytes_max);
         let mut left: Vec<(GroupId, StreamId)> = Vec::new();
         self.groups.for_each_matching(fresh, |group, picks| {
@@ -174,17 +225,22 @@ impl Registry {
             stream.wake.notify_one();
         }
         self.published = revision;
+        self.release_future();
     }
 
-    /// Passes watchers whose start revision is due to their outputs, which make them live.
-    pub(crate) fn release_future(&mut self) {
+    /// Makes the watchers live whose start revision is next. Those whose start revision was skipped
+    /// read history.
+    fn release_future(&mut self) {
         while let Some(entry) = self.future.first_entry() {
             let (start, serial) = *entry.key();
             if start.0 > self.published.0 + 1 {
                 return;
             }
             let (stream, id) = entry.remove();
-            if stream.state.lock().activate_future_watcher(id, serial) {
+            let mut state = stream.state.lock();
+            if start > self.published {
+                self.go_live(&stream, &mut state, id, start);
+            } else if state.activate_future_watcher(id, serial) {
                 stream.wake.notify_one();
             }
         }

@@ -25,7 +25,7 @@ use crate::counters;
 use crate::limits::Limits;
 use crate::queue::{Item, Queue};
 use crate::response;
-use crate::watcher::{GroupId, Mode, Serial, Watcher};
+use crate::watcher::{GroupId, Mode, Recipient, Serial, Watcher};
 
 /// A stream's id, never reused.
 pub(crate) type StreamId = u64;
@@ -59,8 +59,8 @@ pub(crate) struct StreamState {
 pub(crate) enum OutputStep {
     /// Send this response.
     Respond(WatchResponse),
-    /// Send the batches as one response to each of these watchers, given as (ID, wants fragments).
-    Deliver(Vec<(i64, bool)>, Vec<Arc<EventBatch>>),
+    /// Send the batches together to each of these watchers.
+    Deliver(Vec<Recipient>, Vec<Arc<EventBatch>>),
     /// Read history for the watchers that are behind.
     CatchUp,
     /// Wait, because there is nothing to send.
@@ -119,6 +119,11 @@ impl StreamState {
         Some(self.next_id - 1)
     }
 
+    /// Returns whether a watcher still exists. After a cancel, its ID may belong to another.
+    pub(crate) fn has_watcher(&self, id: i64, serial: Serial) -> bool {
+        self.watchers.get(&id).is_some_and(|watcher| watcher.serial == serial)
+    }
+
     /// Adds a watcher, which is not live yet.
     pub(crate) fn add(&mut self, id: i64, watcher: Watcher) {
         self.start_max = self.start_max.max(watcher.start);
@@ -144,7 +149,7 @@ impl StreamState {
         self.subscriptions.entry(group).or_default().insert(id);
     }
 
-    /// Moves a watcher whose start revision has arrived from the future mode to the behind mode.
+    /// Moves a watcher whose start revision was skipped from the future mode to the behind mode.
     /// Returns whether it did so.
     pub(crate) fn activate_future_watcher(&mut self, id: i64, serial: Serial) -> bool {
         let Some(watcher) = self.watchers.get_mut(&id) else { return false };
@@ -239,7 +244,8 @@ impl StreamState {
         left
     }
 
-    fn drop_events(&mut self) -> Vec<GroupId> {
+    /// Drops all queued events and progress notifications, as [`StreamState::overflow`] does.
+    pub(crate) fn drop_events(&mut self) -> Vec<GroupId> {
         let mut left = Vec::new();
         for item in self.queue.drain() {
             match &item {
@@ -351,7 +357,7 @@ impl StreamState {
                     return OutputStep::Respond(response::progress(response::NO_WATCHER, revision));
                 }
                 Item::WatcherProgress(id, serial, revision) => {
-                    if self.watchers.get(&id).is_some_and(|own| own.serial == serial) {
+                    if self.has_watcher(id, serial) {
                         self.clear_progress_queued(id, serial);
                         return OutputStep::Respond(response::progress(id, revision));
                     }
@@ -368,17 +374,17 @@ impl StreamState {
         &mut self,
         group: GroupId,
         batch: Arc<EventBatch>,
-        targets: &[(i64, bool)],
+        targets: &[Recipient],
         bytes_max: usize,
     ) -> Vec<Arc<EventBatch>> {
-        let (mut bytes, is_encoded) = (batch.weight_bytes, batch.is_encoded());
+        let mut bytes = batch.weight_bytes;
         let mut batches = vec![batch];
         // Do not merge if the group has a newer watcher, which needs only some of the batches.
         let all = self.subscriptions.get(&group).map_or(0, BTreeSet::len);
-        while is_encoded && all == targets.len() {
-            let Some(next) = self.queue.pop_events(group, bytes_max.saturating_sub(bytes)) else {
-                break;
-            };
+        if all != targets.len() {
+            return batches;
+        }
+        while let Some(next) = self.queue.pop_events(group, bytes_max.saturating_sub(bytes)) {
             bytes += next.weight_bytes;
             batches.push(next);
         }
@@ -396,7 +402,7 @@ impl StreamState {
     }
 
     /// Returns the watchers of a group that were already live when the batch was published.
-    fn targets(&mut self, group: GroupId, first: Revision) -> Vec<(i64, bool)> {
+    fn targets(&mut self, group: GroupId, first: Revision) -> Vec<Recipient> {
         let Self { subscriptions, watchers, .. } = self;
         let Some(ids) = subscriptions.get(&group) else { return Vec::new() };
         let mut targets = Vec::with_capacity(ids.len());
@@ -404,7 +410,8 @@ impl StreamState {
             let watcher = watchers.get_mut(id).expect("a subscription lists watchers");
             if watcher.next <= first {
                 watcher.idle = false;
-                targets.push((*id, watcher.fragment));
+                let (serial, fragment) = (watcher.serial, watcher.fragment);
+                targets.push(Recipient { id: *id, serial, fragment });
             }
         }
         targets

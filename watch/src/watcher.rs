@@ -46,6 +46,14 @@ pub(crate) struct Watcher {
     pub(crate) progress_queued: bool,
 }
 
+/// A watcher to which events are being delivered.
+#[derive(Clone, Copy)]
+pub(crate) struct Recipient {
+    pub(crate) id: i64,
+    pub(crate) serial: Serial,
+    pub(crate) fragment: bool,
+}
+
 /// A group's id, never reused; the slot locates the group while it exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct GroupId {

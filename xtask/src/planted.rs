@@ -151,6 +151,15 @@ mod tests {
     }
 
     #[test]
+    fn every_known_fault_can_be_switched_back_on() {
+        let faults = PlantedBug::in_folder(root(), bug::KNOWN_FOLDER).expect("the files are valid");
+        assert!(!faults.is_empty());
+        let plant = |fault| bug::planted_files(root(), std::slice::from_ref(fault)).err();
+        let errors: Vec<_> = faults.iter().filter_map(plant).map(|it| format!("{it:#}")).collect();
+        assert!(errors.is_empty(), "{}", errors.join("\n"));
+    }
+
+    #[test]
     fn enough_bugs_are_planted_including_known_etcd_bugs() {
         let bugs = PlantedBug::all(root()).expect("the files can be read");
         let of_etcd: BTreeSet<_> = bugs.iter().filter_map(|bug| bug.of_etcd.as_deref()).collect();

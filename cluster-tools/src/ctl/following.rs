@@ -67,7 +67,11 @@ pub(crate) async fn run(global: &Global, verb: FollowVerb) -> Result<(), ToolErr
             (Action::Finish, false)
         }
         FollowVerb::Promote { yes, force } => {
-            confirm(yes, "Writes that were not copied are lost, and the source must stay off.")?;
+            confirm(
+                yes,
+                "Writes that were not copied are lost, and the source must stay off, \
+                 also any members that --follow does not list.",
+            )?;
             (Action::Promote, force)
         }
     };

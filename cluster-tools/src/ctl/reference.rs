@@ -47,7 +47,7 @@ metric. A skipped check does not change the [exit code](errors.md#exit-codes).
 | `reads` | a voter fails a linearizable read, or takes over 1 s |
 | `links` | a member cannot reach another, or this machine reaches only some peer ports |
 | `lag` | a member is 1,000 entries or over 1 s behind |
-| `storage` | a member reports damaged files or a disk that hangs |
+| `storage` | a member reports damaged files, or a disk that hangs or is full |
 | `disk` | 1 in 100 syncs since the member's start took over 128 ms |
 | `space` | a volume has less than a tenth free, or less than 1.5 times `--min-free-disk-bytes` |
 | `clocks` | a member's clock is over 2 s from this machine's |

@@ -28,8 +28,8 @@ pub fn reject_unfinished_restore(data_dir: &Path) -> Result<(), ToolError> {
         return Ok(());
     }
     let text = format!(
-        "the restore or import into {} has not finished: if it was interrupted, delete the \
-         directory and any --wal-dir, and run it again",
+        "the restore or import into {} has not finished: if it was interrupted, move the \
+         directory and any --wal-dir away, and run it again",
         data_dir.display()
     );
     Err(ToolError::new(Id::Unfinished, text))

@@ -21,9 +21,24 @@ pub(super) fn dump(directory: &Path) -> Result<(), ToolError> {
     print_summary(&report.map_err(to_tool_error)?)
 }
 
-/// Reads and validates the whole log, and prints only the summary.
-pub(super) fn verify(directory: &Path) -> Result<(), ToolError> {
-    print_summary(&inspect(directory, |_| ()).map_err(to_tool_error)?)
+/// Reads and validates the whole log, and prints only the summary. `applied_index` returns the
+/// state's applied index, which is needed only if the log lacks entries.
+pub(super) fn verify(
+    directory: &Path,
+    applied_index: impl FnOnce() -> Result<u64, ToolError>,
+) -> Result<(), ToolError> {
+    let report = inspect(directory, |_| ()).map_err(to_tool_error)?;
+    // The log counts entries from 0, and the state from 1.
+    if let Some(missing) = &report.missing
+        && applied_index()? < missing.end
+    {
+        return Err(ToolError::Damaged(format!(
+            "raft log damaged: the entries {missing:?} are missing in {}, and the state has not \
+             applied all of them",
+            directory.display()
+        )));
+    }
+    print_summary(&report)
 }
 
 fn to_tool_error(error: LogError) -> ToolError {
@@ -58,6 +73,12 @@ fn print_summary(report: &LogReport) -> Result<(), ToolError> {
         index(purged),
         index(committed)
     ))?;
+    if let Some(missing) = &report.missing {
+        line(format_args!(
+            "log: the entries {missing:?} are missing: the member starts only if its state has \
+             applied them"
+        ))?;
+    }
     if let Some(torn) = torn {
         line(format_args!(
             "log: the last write, in {} at {}, is torn: it was never acknowledged, and will be dropped",

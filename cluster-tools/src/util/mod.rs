@@ -160,7 +160,7 @@ fn dispatch(util: Util, states: StateOpeners) -> Result<(), ToolError> {
         UtilVerb::Status(directory) => {
             let locked = directory.lock_directory()?;
             state::print_status(states.read, &locked.state())?;
-            log::verify(&locked.log())
+            log::verify(&locked.log(), || state::applied_index(states.read, &locked.state()))
         }
         UtilVerb::Dump(DumpVerb::Log(directory)) | UtilVerb::LogDump(directory) => {
             log::dump(&directory.lock_directory()?.log())
@@ -170,7 +170,7 @@ fn dispatch(util: Util, states: StateOpeners) -> Result<(), ToolError> {
         }
         UtilVerb::Verify(directory) => {
             let locked = directory.lock_directory()?;
-            log::verify(&locked.log())?;
+            log::verify(&locked.log(), || state::applied_index(states.read, &locked.state()))?;
             state::verify(states.read, &locked.state())
         }
         UtilVerb::Defrag(directory) => {

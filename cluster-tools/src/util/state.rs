@@ -55,6 +55,11 @@ pub(super) fn dump(open: OpenState, directory: &Path) -> Result<(), ToolError> {
     }
 }
 
+/// Returns the index of the last entry that the state has applied, or 0.
+pub(super) fn applied_index(open: OpenState, directory: &Path) -> Result<u64, ToolError> {
+    Ok(open_reader(open, directory)?.applied_index())
+}
+
 /// Prints only the summary of the state.
 pub(super) fn print_status(open: OpenState, directory: &Path) -> Result<(), ToolError> {
     print_summary(&open_reader(open, directory)?)

@@ -11,6 +11,7 @@ use proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 use server::version::ENGRAM_VERSION;
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use super::context::{ServerContext, StartStage};
 use super::flags::parse_server_name;
@@ -24,6 +25,9 @@ use super::{probe, token};
 pub(crate) const CHECK_CALL: &str = "v1/check-join";
 pub(crate) const ADD_CALL: &str = "v1/join";
 pub(crate) const CLOCK_SKEW_MAX_S: u64 = 30;
+/// How long the ports of a joining server may be closed while it restarts without its token.
+const RESTART_GRACE: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
@@ -154,7 +158,7 @@ async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPla
     let mut abandoned = Vec::new();
     for old in servers.iter().filter(|old| old.id != new.id) {
         let Some((flag, taken)) = find_conflict(old, new) else { continue };
-        if is_voter(old) || probe::probe(old.api_address(), &old.id).await.is_ok() {
+        if is_voter(old) || is_still_joining(old, new).await {
             return reject(format!(
                 "{taken} is taken by the server {:?} at {}: choose another {flag}, or add \
                  --replace {} if that server is gone",
@@ -167,6 +171,19 @@ async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPla
     let running_voters = probe_from_voters(context, voters, new).await?;
     let is_recorded = servers.iter().any(|old| old.id == new.id);
     Ok(JoinPlan { members, running_voters, replaced, abandoned, is_recorded })
+}
+
+/// Returns whether the join of `old`, which has no vote yet, is still in progress.
+async fn is_still_joining(old: &ServerRecord, new: &ServerRecord) -> bool {
+    let began = Instant::now();
+    while !replace::is_alive(old).await {
+        // The old server cannot come back on a port that the new server holds.
+        if old.api_address() == new.api_address() || began.elapsed() > RESTART_GRACE {
+            return false;
+        }
+        tokio::time::sleep(PROBE_INTERVAL).await;
+    }
+    true
 }
 
 fn check_machine(context: &ServerContext, request: &JoinRequest, received_s: i64) -> Result<()> {

@@ -21,6 +21,7 @@ use super::management::client;
 use super::records::StoreClient;
 use super::settings::{ClusterSettings, ServerRecord};
 use crate::server::repair::CONTACTS_FILE;
+use crate::system::exec;
 
 const STATE_FILE: &str = "server.json";
 const STATE_VERSION: u64 = 1;
@@ -58,6 +59,13 @@ impl ServerFolder {
 
     pub(crate) fn pki(&self) -> PkiPaths {
         PkiPaths::new(&self.0)
+    }
+
+    /// Replaces this process with `engram cluster run` for this folder, which releases the locks
+    /// and ports of this process. Returns only if that fails.
+    pub(crate) fn exec_server(&self) -> std::io::Error {
+        let command = ["cluster", "run", "--data-dir"].map(std::ffi::OsStr::new);
+        exec::replace_process(command.into_iter().chain([self.0.as_os_str()]), None)
     }
 
     /// Creates the folder if necessary, and locks it until the result is dropped.

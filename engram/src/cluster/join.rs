@@ -3,6 +3,8 @@
 //! Order: the cluster's checks → this machine's checks → a learner is added → its identity is
 //! saved. Until that last step, a repeated join starts afresh and replaces the abandoned learner.
 //! After it, a repeated join only runs the server, and needs neither the token nor a quorum.
+//!
+//! Invariant: the server never runs in the process image that was given the token.
 
 use std::time::{Duration, Instant};
 
@@ -30,6 +32,7 @@ use super::setup::ServerLaunch;
 use super::token::ServerToken;
 use crate::confirm::ConfirmFlags;
 use crate::help;
+use crate::system::exec::JOIN_TOKEN_VARIABLE;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a join waits for a server that is not listening yet.
@@ -43,7 +46,7 @@ pub(crate) struct JoinCommand {
     #[arg(value_name = "URL", value_parser = parse_server_url)]
     server: String,
     /// The token that `engram cluster token server` printed; needed only the first time
-    #[arg(long, env = "ENGRAM_JOIN_TOKEN", hide_env_values = true)]
+    #[arg(long, env = JOIN_TOKEN_VARIABLE, hide_env_values = true)]
     token: Option<String>,
     /// Take the place of this dead server, whose name and address this machine may have
     #[arg(long, value_name = "NAME", value_parser = parse_server_name)]
@@ -58,6 +61,7 @@ impl JoinCommand {
     pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
         let given = GivenSettings::new(&self.setup, matches)?;
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
+        launch.may_have_token = true;
         let existing = launch.find_existing(&given)?;
         let token = self.token.as_deref().map(str::parse::<ServerToken>).transpose()?;
         let membership = match (&existing, &token) {

@@ -3,7 +3,6 @@
 //! Order of the start: management service → member → its vote → authentication → the store's client
 //! port → Kubernetes. The store is therefore never open without authentication.
 
-use std::os::unix::process::CommandExt as _;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -32,7 +31,7 @@ use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
 use crate::node::{HostFlags, stop_leftover_pods};
-use crate::server::repair::{RepairGranted, load_contacts, own_program};
+use crate::server::repair::{RepairGranted, load_contacts};
 use crate::server::wiring::{MemberProcess, Sidecar};
 use crate::system::file_limit;
 use crate::{help, logging};
@@ -134,9 +133,7 @@ async fn finish(
     mut result: Result<()>,
 ) -> Result<()> {
     if result.as_ref().is_err_and(anyhow::Error::is::<RepairGranted>) {
-        let folder = &context.local.folder.0;
-        let error = own_program().args(["cluster", "run", "--data-dir"]).arg(folder).exec();
-        return Err(error).context("cannot restart");
+        return Err(context.local.folder.exec_server()).context("cannot restart");
     }
     if let RepairProgress::Denied(cause) = &*context.repair.borrow() {
         result = result.context(NeedsOperator(format!(

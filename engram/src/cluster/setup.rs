@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{ArgMatches, Args};
 
 use super::banner::Banner;
@@ -61,6 +61,9 @@ pub(crate) struct ServerLaunch {
     folder: ServerFolder,
     lock: FolderLock,
     foreground: bool,
+    /// Whether the command may have a token in its arguments or its environment. The server then
+    /// runs as `engram cluster run`, which has neither.
+    pub(crate) may_have_token: bool,
     pub(crate) banner: Banner,
     /// The server's ports, if they are open already.
     pub(crate) ports: Option<ServerPorts>,
@@ -73,6 +76,7 @@ impl ServerLaunch {
             folder: folder.clone(),
             lock: workspace::lock_folder(folder)?,
             foreground,
+            may_have_token: false,
             banner,
             ports: None,
         })
@@ -89,6 +93,8 @@ impl ServerLaunch {
             return self.folder.discard_setup().map(|()| None);
         }
         let (folder, name) = (&self.folder, &local.state.server.name);
+        // A restart must not wait for a blocked standard error.
+        crate::logging::start_queues()?;
         help::print_error(&format!("{folder} already holds the server {name:?}"));
         for flag in local.state.given.list_dropped(given) {
             help::print_error(&format!("--{flag} was given before, and no longer applies"));
@@ -143,6 +149,9 @@ impl ServerLaunch {
             }
             self.banner.print(&local, &Unit::CLUSTER.describe()).await;
             return Ok(());
+        }
+        if self.may_have_token {
+            return Err(self.folder.exec_server()).context("cannot run the server");
         }
         let result = process::run(local, parts, ports.into_api_port(), self.banner).await;
         drop(self.lock);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
-use server::config::nearest;
+use server::config::{mask_value, nearest};
 
 /// The way in which Engram treats a flag of a Kubernetes component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,9 +137,11 @@ impl GivenFlags {
         Ok(())
     }
 
-    /// Returns the flags that were given and are not ignored. Repeated values are joined by commas.
+    /// Returns the flags that were given and are not ignored. Repeated values are joined by commas,
+    /// and secrets are masked.
     pub(super) fn summary(&self) -> BTreeMap<&'static str, String> {
-        self.values.iter().map(|(name, values)| (*name, values.join(","))).collect()
+        let values = self.values.iter();
+        values.map(|(name, values)| (*name, mask_value(name, &values.join(",")))).collect()
     }
 
     /// Returns the values of the flags that were given and are not ignored.
@@ -255,6 +257,14 @@ mod tests {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/component-flags.md");
         let written = std::fs::read_to_string(path).unwrap_or_default();
         assert!(written == page, "write this into docs/reference/component-flags.md:\n{page}");
+    }
+
+    #[test]
+    fn summary_for_flagz_masks_the_credentials_in_urls() {
+        const URLS: &[Flag] = &[supported("etcd-servers", ""), supported("master", "")];
+        let args = ["--etcd-servers=a:1,ann:word@b:2", "--master=https://ann:word@c:3"];
+        let summary = GivenFlags::read(&args.map(str::to_owned), &[URLS]).expect("valid").summary();
+        assert_eq!(Vec::from_iter(summary.into_values()), ["a:1,***@b:2", "https://***@c:3"]);
     }
 
     const TABLE: &[Flag] = &[

@@ -49,7 +49,9 @@ struct RunningMember {
 async fn run_members(options: &Options) -> Result<()> {
     let began = Instant::now();
     let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
-    if !options.no_kubernetes {
+    if options.no_kubernetes {
+        logging::start_queues()?;
+    } else {
         let log = options.kubernetes_log().display().to_string();
         logging::start("info", LogFormat::Json, &[log])?;
     }

@@ -2,18 +2,25 @@
 //!
 //! Compat: the keys, their order, the timestamps and the sampling follow etcd's logger. Each
 //! second, the first 100 occurrences of a message are written, and after that every 100th.
+//!
+//! Invariants: the message and every field are masked by [`mask_value`]. Each output has a queue,
+//! so that a blocked output stops no request.
 
 pub(crate) mod file;
+mod queue;
 
+use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
+use std::panic::PanicHookInfo;
 use std::path::Path;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use serde_json::Value;
-use server::config::{LogFormat, LogRotation};
+use server::config::{LogFormat, LogRotation, mask_urls, mask_value};
 use tracing::callsite::Identifier;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -25,6 +32,10 @@ use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 
 use self::file::LogFile;
+use self::queue::OutputQueue;
+
+/// How long a flush waits for outputs that are slow, but accept lines.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Initializes logging for this process. Must be called only once.
 ///
@@ -49,13 +60,14 @@ pub(crate) fn start_rotated(
     };
     let filter = format!("{level},{openraft},h2=warn,hyper=warn,tower=warn,rustls=error");
     let lines = LineFormatter { format, counts: Mutex::default() };
+    let writer = start_queues()?.open_log(outputs, rotation)?;
+    std::panic::set_hook(Box::new(report_panic));
     tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(filter))
         .with_ansi(false)
-        // Write errors would be reported on standard error, which would stop the process if
-        // standard error is the broken output. The store must keep running without its log.
+        // The subscriber would write its own errors to standard error, past the queue.
         .log_internal_errors(false)
-        .with_writer(writer(outputs, rotation)?)
+        .with_writer(writer)
         .event_format(lines)
         .init();
     Ok(())
@@ -81,24 +93,80 @@ pub(crate) fn open_audit_log(path: &std::path::Path) -> Result<Box<dyn std::io::
     ))
 }
 
-fn writer(outputs: &[String], rotation: Option<LogRotation>) -> Result<BoxMakeWriter> {
-    let mut all: Option<BoxMakeWriter> = None;
-    for output in outputs {
-        let next = match output.as_str() {
-            "default" | "stderr" | "systemd/journal" => BoxMakeWriter::new(io::stderr),
-            "stdout" => BoxMakeWriter::new(io::stdout),
-            path => {
-                let file = LogFile::open(Path::new(path), rotation);
-                let file = file.with_context(|| format!("cannot open the log file {path}"))?;
-                BoxMakeWriter::new(Mutex::new(file))
-            }
-        };
-        all = Some(match all {
-            Some(before) => BoxMakeWriter::new(before.and(next)),
-            None => next,
-        });
+/// Starts the queues of standard error and standard output, unless they run already.
+pub(crate) fn start_queues() -> Result<&'static Outputs> {
+    if let Some(outputs) = OUTPUTS.get() {
+        return Ok(outputs);
     }
-    Ok(all.unwrap_or_else(|| BoxMakeWriter::new(io::stderr)))
+    let stderr = OutputQueue::start(io::stderr())?;
+    let stdout = OutputQueue::start(io::stdout())?;
+    Ok(OUTPUTS.get_or_init(|| Outputs { stderr, stdout, log: OnceLock::new() }))
+}
+
+/// Queues a text for standard error. Returns false if the queues have not started.
+pub(crate) fn queue_error(text: &str) -> bool {
+    OUTPUTS.get().map(|outputs| outputs.stderr.push(text.as_bytes())).is_some()
+}
+
+/// Queues a text for standard output. Returns false if the queues have not started.
+pub(crate) fn queue_output(text: &str) -> bool {
+    OUTPUTS.get().map(|outputs| outputs.stdout.push(text.as_bytes())).is_some()
+}
+
+/// Waits until all outputs that are not blocked have their lines. Call this before the process
+/// ends.
+pub(crate) fn flush() {
+    let Some(outputs) = OUTPUTS.get() else { return };
+    let deadline = Instant::now() + FLUSH_TIMEOUT;
+    for queue in outputs.log.get().into_iter().flatten().chain([&outputs.stderr, &outputs.stdout]) {
+        queue.drain(deadline);
+    }
+}
+
+static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
+
+/// The queues of a process that serves requests, and therefore never writes to standard error or
+/// standard output directly.
+pub(crate) struct Outputs {
+    stderr: Arc<OutputQueue>,
+    stdout: Arc<OutputQueue>,
+    /// The queues that get each log line, which may include the two above.
+    log: OnceLock<Vec<Arc<OutputQueue>>>,
+}
+
+impl Outputs {
+    fn open_log(&self, names: &[String], rotation: Option<LogRotation>) -> Result<BoxMakeWriter> {
+        let mut log = Vec::new();
+        for name in names {
+            log.push(match name.as_str() {
+                "default" | "stderr" | "systemd/journal" => Arc::clone(&self.stderr),
+                "stdout" => Arc::clone(&self.stdout),
+                path => {
+                    let file = LogFile::open(Path::new(path), rotation);
+                    let file = file.with_context(|| format!("cannot open the log file {path}"))?;
+                    OutputQueue::start(file)?
+                }
+            });
+        }
+        let writers =
+            self.log.get_or_init(|| log).iter().map(|queue| BoxMakeWriter::new(Arc::clone(queue)));
+        let all = writers.reduce(|before, next| BoxMakeWriter::new(before.and(next)));
+        Ok(all.unwrap_or_else(|| BoxMakeWriter::new(Arc::clone(&self.stderr))))
+    }
+}
+
+/// Reports a panic through the queue. Rust's own report would block on a blocked standard error,
+/// and the thread would keep its locks instead of unwinding.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        text += &format!("stack backtrace:\n{backtrace}");
+    }
+    queue_error(&mask_urls(&text));
+    // The panic may end the process.
+    flush();
 }
 
 /// Formats a log event as `{"level":"info","ts":"…","caller":"…","msg":"…", fields}`, or as the
@@ -153,11 +221,14 @@ where
         }
         let mut line = LogLine { message: String::new(), fields: Vec::new() };
         event.record(&mut line);
+        for (name, value) in &mut line.fields {
+            mask_field(name, value);
+        }
         let head = [
             ("level", level(*metadata.level()).to_owned()),
             ("ts", now()?),
             ("caller", caller(metadata)),
-            ("msg", line.message),
+            ("msg", mask_value("msg", &line.message)),
         ];
         match self.format {
             LogFormat::Json => {
@@ -175,6 +246,15 @@ where
                 writeln!(writer)
             }
         }
+    }
+}
+
+fn mask_field(name: &str, value: &mut Value) {
+    match value {
+        Value::String(text) => *text = mask_value(name, text),
+        Value::Array(items) => items.iter_mut().for_each(|item| mask_field(name, item)),
+        Value::Object(fields) => fields.iter_mut().for_each(|(name, it)| mask_field(name, it)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
     }
 }
 

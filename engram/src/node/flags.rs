@@ -1,5 +1,6 @@
 //! The command line of `engram node`.
 
+use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -12,6 +13,7 @@ use go_text::duration;
 
 use super::programs;
 use super::ranges::RangeList;
+use crate::system::exec::JOIN_TOKEN_VARIABLE;
 
 /// Make this machine a node that runs containers. Needs root, containerd, the kubelet, kube-proxy
 /// and CoreDNS.
@@ -25,7 +27,7 @@ pub(crate) struct NodeCommand {
     #[arg(long, value_name = "URL", value_parser = parse_server_url)]
     pub(super) join: Option<String>,
     /// The join token that `engram node token` printed; needed only for the first start
-    #[arg(long, env = "ENGRAM_JOIN_TOKEN", hide_env_values = true)]
+    #[arg(long, env = JOIN_TOKEN_VARIABLE, hide_env_values = true)]
     pub(super) token: Option<String>,
     /// An administrator's kubeconfig; prepares that cluster for nodes and joins it as the first
     /// node
@@ -151,6 +153,24 @@ impl HostFlags {
 pub(super) struct NodeAddresses {
     pub(super) v4: Ipv4Addr,
     pub(super) v6: Option<Ipv6Addr>,
+}
+
+/// Returns the arguments without the named flags and their values.
+pub(super) fn remove_flags(args: &[OsString], names: &[&str]) -> Vec<OsString> {
+    let (mut args, mut kept) = (args.iter(), Vec::new());
+    while let Some(arg) = args.next() {
+        let text = arg.to_string_lossy();
+        match text.split_once('=') {
+            Some((name, _)) if names.contains(&name) => {}
+            None if names.contains(&&*text) => drop(args.next()),
+            // The next word is a flag of another program.
+            None if text.starts_with("--") && text.ends_with("-arg") => {
+                kept.extend(std::iter::once(arg).chain(args.next()).cloned());
+            }
+            _ => kept.push(arg.clone()),
+        }
+    }
+    kept
 }
 
 fn parse_server_url(text: &str) -> Result<String> {

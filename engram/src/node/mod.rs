@@ -38,8 +38,8 @@ use controllers::joining::{ClusterAdmin, JoinToken};
 use server::config::LogFormat;
 use server::version::ENGRAM_VERSION;
 
-use crate::system::notify;
 use crate::system::signals::ShutdownSignals;
+use crate::system::{exec, notify};
 use crate::{help, logging};
 pub(crate) use enrolment::Enrolment;
 use flags::NodeAction;
@@ -70,7 +70,10 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 async fn execute(command: NodeCommand, args: &[OsString]) -> Result<()> {
     let output = match &command.action {
         None if unit::is_wanted(&command, args) => unit::join(command, args).await?,
-        None => return serve(command).await,
+        None => {
+            hide_token(&command, args)?;
+            return serve(command).await;
+        }
         Some(NodeAction::Token { kubeconfig, ttl }) => {
             format!("{}\n", ClusterAdmin::open(kubeconfig).await?.invite(*ttl).await?)
         }
@@ -80,6 +83,17 @@ async fn execute(command: NodeCommand, args: &[OsString]) -> Result<()> {
     };
     help::print_stdout(&output);
     Ok(())
+}
+
+/// Starts this process again with the token in its environment, if the token is on its command
+/// line. Other users can read a command line for as long as the node runs.
+fn hide_token(command: &NodeCommand, args: &[OsString]) -> Result<()> {
+    let others = flags::remove_flags(args, &["--token"]);
+    if others.len() == args.len() {
+        return Ok(());
+    }
+    let args = std::iter::once(OsString::from("node")).chain(others);
+    Err(exec::replace_process(args, command.token.as_deref())).context("cannot start")
 }
 
 async fn serve(command: NodeCommand) -> Result<()> {

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::host::NodeHost;
 use crate::logging::file::LogFile;
-use crate::system::notify;
+use crate::system::{exec, notify};
 
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
@@ -170,7 +170,7 @@ async fn run_once(
 fn spawn(args: &[String], writer: PipeWriter) -> Result<Child> {
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL"]).args(args);
-    command.env_remove(notify::SOCKET_VARIABLE).env_remove("ENGRAM_JOIN_TOKEN");
+    command.env_remove(notify::SOCKET_VARIABLE).env_remove(exec::JOIN_TOKEN_VARIABLE);
     command.env("PATH", super::programs::search_path());
     // containerd may need a proxy to pull images. The other programs only talk to the cluster.
     if args[0] != "containerd" {

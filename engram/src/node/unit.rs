@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::enrolment::Enrolment;
-use super::flags::NodeCommand;
+use super::flags::{NodeCommand, remove_flags};
 use super::host::write_private;
 use super::link::host_and_port;
 use super::programs;
@@ -85,15 +85,8 @@ async fn start(args: &[OsString], server: &str, token: Option<&str>) -> Result<(
 }
 
 fn select_lasting_flags(args: &[OsString]) -> Vec<String> {
-    let (mut args, mut flags) = (args.iter().map(|arg| arg.to_string_lossy()), Vec::new());
-    while let Some(arg) = args.next() {
-        match arg.split('=').next() {
-            Some("--join" | "--token") if arg.contains('=') => {}
-            Some("--join" | "--token") => drop(args.next()),
-            _ => flags.push(arg.into_owned()),
-        }
-    }
-    flags
+    let flags = remove_flags(args, &["--join", "--token"]);
+    flags.iter().map(|flag| flag.to_string_lossy().into_owned()).collect()
 }
 
 /// Quotes a variable's value twice, because systemd unquotes it when it reads the file, and again

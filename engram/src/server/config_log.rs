@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use go_text::duration;
 use serde_json::{Value, json};
-use server::config::{AutoCompaction, Endpoint, ServerConfig};
+use server::config::{AutoCompaction, Endpoint, SECRET_MASK, ServerConfig};
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
 
 use crate::help;
@@ -83,10 +83,13 @@ fn cluster(config: &ServerConfig, is_initialized: bool) -> Pairs {
     // A member that already has data ignores the initial cluster.
     let initial_cluster =
         if is_initialized { String::new() } else { config.initial_cluster.to_string() };
+    // A discovery token replaces the cluster's token, and lets its holder become a founding member.
+    let is_discovered = !config.flag("discovery-token").is_empty();
+    let token = if is_discovered { SECRET_MASK } else { &config.initial_cluster_token };
     vec![
         ("initial-cluster", json!(initial_cluster)),
         text(config, "initial-cluster-state"),
-        ("initial-cluster-token", json!(config.initial_cluster_token)),
+        ("initial-cluster-token", json!(token)),
         ("quota-backend-bytes", json!(i64::try_from(config.quota_backend_bytes).unwrap_or(-1))),
         ("max-request-bytes", json!(config.max_request_bytes)),
         ("max-concurrent-streams", json!(config.max_concurrent_streams)),

@@ -5,6 +5,7 @@
 //! <data-dir>/LOCK              held while a member runs
 //! <data-dir>/member/state/     generations of the state
 //! <data-dir>/member/raft/      the Raft log, unless --wal-dir is set
+//! <data-dir>/member/reserve    preallocated space for the time when the disk is full
 //! <data-dir>/member/snapshots/ checkpoints that are being sent
 //! <data-dir>/member/discovered the initial members, if they were found by discovery
 //! ```
@@ -75,6 +76,10 @@ impl DataDir {
 
     pub(crate) fn state(&self) -> PathBuf {
         self.member.join("state")
+    }
+
+    pub(crate) fn reserve(&self) -> PathBuf {
+        self.member.join("reserve")
     }
 
     pub(crate) fn log(&self) -> PathBuf {

@@ -10,9 +10,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 
 use prost::Message as _;
@@ -22,6 +20,8 @@ use server::config::ServerConfig;
 use server::{RECENT_REPAIR, RepairDisk, RepairProgress, SelfRepair};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
+
+use crate::system::exec;
 
 pub(crate) const CONTACTS_FILE: &str = "repair-contacts";
 
@@ -38,15 +38,8 @@ impl std::fmt::Display for RepairGranted {
 impl RepairGranted {
     /// Replaces this process with a new run of the same command. Returns only if that fails.
     pub(crate) fn restart() -> io::Error {
-        let mut arguments = std::env::args_os();
-        own_program().arg0(arguments.next().unwrap_or_default()).args(arguments).exec()
+        exec::replace_process(std::env::args_os().skip(1), None)
     }
-}
-
-pub(crate) fn own_program() -> Command {
-    // The binary's path is gone if a package upgrade has replaced the file.
-    let program = std::env::current_exe().ok().filter(|path| path.exists());
-    Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()))
 }
 
 /// Returns the repair of a member that keeps its contacts in `folder`, if `--auto-repair` is on.
@@ -121,7 +114,7 @@ impl RepairDisk for MemberFiles {
     }
 
     fn available_bytes(&self) -> u64 {
-        super::wiring::measure_volume(&self.member).map_or(0, |space| space.available_bytes)
+        rustix::fs::statvfs(&self.member).map_or(0, |it| it.f_bavail.saturating_mul(it.f_frsize))
     }
 }
 

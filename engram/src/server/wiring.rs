@@ -15,9 +15,7 @@ use futures::future::OptionFuture;
 use server::clock::SystemClock;
 use server::config::{Endpoint, ServerConfig, SocketOptions};
 use server::tls::{Tls, TlsSide};
-use server::{
-    ClientThreads, Listener, Member, MemberParts, ReservedAddress, SelfRepair, VolumeSpace,
-};
+use server::{ClientThreads, Listener, Member, MemberParts, Reserve, ReservedAddress, SelfRepair};
 use store::StorageError;
 use store::engine::{Engine, Engines as _};
 use tokio::sync::mpsc;
@@ -76,9 +74,12 @@ const MEMBER_THREADS: usize = 2;
 /// The error for a member that was removed from its cluster. Compat: this is etcd's message, which
 /// operators search for.
 const REMOVED: &str = "the member has been permanently removed from the cluster";
+/// etcd advises deleting the directory, which can be the last copy after a forced new cluster.
+const REMOVED_ADVICE: &str = "data-dir used by this member cannot rejoin the cluster; keep it \
+    until you have checked that the remaining members have the data";
 const REPAIRING: &str = "the leader has granted a repair";
 const CONSENSUS_STOPPED: &str = "consensus stopped unexpectedly";
-const FULL_DISK_ADVICE: &str = "enlarge the volume or free 64 MiB on it, and start the member \
+const FULL_DISK_ADVICE: &str = "enlarge the volume or free 150 MiB on it, and start the member \
     again; do not delete files in the data directory";
 /// How long reads in progress in the blocking pool may delay the shutdown.
 const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
@@ -328,9 +329,15 @@ async fn start(
     let dialer =
         cluster_tools::source_dialer(source.endpoints, source.tls_files, source.login, &scratch)
             .context("cannot use --follow")?;
+    let reserve = open_reserve(&data_dir.reserve(), config)?;
+    let log_files = open_log_files(&log_dir)?;
+    let wal_reserve = config.wal_dir.is_some().then(|| open_wal_reserve(&log_dir, config));
+    let wal_reserve = wal_reserve.transpose()?;
+    let log_reserve: Arc<Reserve> = Arc::clone(wal_reserve.as_ref().unwrap_or(&reserve));
+    let engines = store_rocks::RocksEngines::new(data_dir.state(), options);
     let parts = MemberParts {
-        engines: Arc::new(store_rocks::RocksEngines::new(data_dir.state(), options)),
-        log_files: log_files(log_dir)?,
+        engines: Arc::new(engines.with_reserve(Arc::<Reserve>::clone(&reserve))),
+        log_files: Arc::new(log_files.with_reserve(log_reserve)),
         snapshot_dir: scratch.clone(),
         transport: transport(config, tls),
         runtime: raft::RuntimeChoice::Dedicated,
@@ -347,9 +354,9 @@ async fn start(
     member.start_backups(server::BackupHooks { scratch, hash_restored, cluster_keys })?;
     member.start_following(dialer);
     member.monitor_certificates(tls.clone());
-    for (name, path) in [("data", Some(data_dir.state())), ("wal", config.wal_dir.clone())] {
-        if let Some(path) = path {
-            member.monitor_volume(name, move || measure_volume(&path));
+    for (name, reserve) in [("data", Some(reserve)), ("wal", wal_reserve)] {
+        if let Some(reserve) = reserve {
+            member.monitor_volume(name, move || reserve.measure());
         }
     }
     Ok(member)
@@ -370,10 +377,18 @@ fn transport(config: &ServerConfig, tls: &Tls) -> Arc<dyn raft::Transport> {
     Arc::new(transport.following_certificates(config.tls.rechecks_connections))
 }
 
-pub(super) fn measure_volume(path: &Path) -> std::io::Result<VolumeSpace> {
-    let volume = rustix::fs::statvfs(path)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
-    Ok(VolumeSpace { size_bytes: bytes(volume.f_blocks), available_bytes: bytes(volume.f_bavail) })
+fn open_reserve(path: &Path, config: &ServerConfig) -> Result<Arc<Reserve>> {
+    let reserve = Reserve::open(path, config.min_free_disk_bytes);
+    Ok(Arc::new(reserve.with_context(|| format!("cannot open {}", path.display()))?))
+}
+
+/// Opens the reserve on the volume of `--wal-dir`. Its name is removed, because repairs and
+/// restores take every file in that directory for a part of the log.
+fn open_wal_reserve(directory: &Path, config: &ServerConfig) -> Result<Arc<Reserve>> {
+    let path = directory.join("engram-reserve");
+    let reserve = open_reserve(&path, config)?;
+    std::fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
+    Ok(reserve)
 }
 
 /// Adds advice on the next step to an error that a full disk or damaged files caused. The cause is
@@ -390,10 +405,9 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
 }
 
 /// Opens the directory of the Raft log.
-fn log_files(directory: PathBuf) -> Result<Arc<dyn raft::log::LogFiles>> {
-    let display_path = directory.display().to_string();
-    let files = raft::log::RealLogFiles::open(&directory);
-    Ok(Arc::new(files.with_context(|| format!("cannot open the log directory {display_path}"))?))
+fn open_log_files(directory: &Path) -> Result<raft::log::RealLogFiles> {
+    let files = raft::log::RealLogFiles::open(directory);
+    files.with_context(|| format!("cannot open the log directory {}", directory.display()))
 }
 
 /// A member's ports, which are reserved before anything else is touched, and their TLS
@@ -468,7 +482,7 @@ async fn wait_for_shutdown_reason(
         () = member.consensus().removed() => {
             if !member.config().upkeep.auto_repair || member.damage().is_none() {
             tracing::warn!(error = REMOVED, "server error");
-            tracing::warn!("data-dir used by this member must be removed");
+            tracing::warn!("{REMOVED_ADVICE}");
             }
             Ok(REMOVED)
         }

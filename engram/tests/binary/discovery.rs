@@ -159,3 +159,22 @@ async fn engram_and_etcd_members_discover_the_same_cluster_through_either_store(
         again.put("k", "2").await;
     }
 }
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn discovery_tries_the_next_endpoint_if_a_login_gets_no_response() {
+    let peers = programs::peers_with(&["etcdctl"]);
+    let folder = tempfile::tempdir().expect("a folder");
+    let registry = store(&peers, engram(), folder.path(), &[("one", "1")]).await;
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    // The endpoints are sorted, so the one with a scheme comes second.
+    let more = format!(
+        "--discovery-endpoints {},http://127.0.0.1:{} --discovery-token one \
+         --discovery-user ann --discovery-password secret --discovery-request-timeout 2s",
+        silent.local_addr().expect("an address"),
+        registry.port
+    );
+    let port = free_ports();
+    let args = member_args(Some("server"), folder.path(), "n", port, &more);
+    started(engram(), args, port).await.put("k", "1").await;
+}

@@ -3,8 +3,10 @@
 //! Each release has a folder in `tests/released`. If `RECORD_VERSION` and `RECORD_BINARY` are set,
 //! each test first records its part of that folder from that binary. The README there has details.
 
+mod following;
 mod kubernetes;
 mod names;
+mod samples;
 mod store;
 
 use std::path::{Path, PathBuf};
@@ -32,6 +34,14 @@ impl Release {
 
     fn all_but_first() -> impl Iterator<Item = Self> {
         Self::all().into_iter().filter(|release| release.version != FIRST_VERSION)
+    }
+
+    /// Returns the releases that have a file, of which there must be at least one.
+    fn all_with(file: &str) -> Vec<Self> {
+        let mut all = Self::all();
+        all.retain(|release| Path::new(&release.path(file)).exists());
+        assert!(!all.is_empty(), "no release has {file}");
+        all
     }
 
     /// Returns the release that the environment variables select for recording, and its binary.

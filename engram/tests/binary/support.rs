@@ -47,6 +47,8 @@ pub(crate) fn command(program: &Path, args: &[&str]) -> Command {
     command
         .args(args)
         .env_clear()
+        // This variable switches a fault on in a build with planted bugs.
+        .envs(std::env::var_os("ENGRAM_PLANTED").map(|bug| ("ENGRAM_PLANTED", bug)))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -199,7 +201,8 @@ async fn until(stream: impl tokio::io::AsyncRead + Unpin + Send + 'static, wante
         }
         panic!("it ended without {wanted:?}:\n{text}");
     };
-    tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("no {wanted:?} in time"));
+    let found = tokio::time::timeout(TIMEOUT, read).await;
+    assert!(found.is_ok(), "no {wanted:?} in time:\n{text}");
     let mut rest = lines.into_inner();
     tokio::spawn(async move {
         let mut sink = Vec::new();

@@ -7,7 +7,7 @@
 . "$(dirname "$0")/workload.sh"
 # shellcheck source=jepsen-like-tests/cluster/drill/history.sh
 . "$cluster/drill/history.sh"
-older=$ENGRAM_BIN faults=() machines=()
+older='' faults=() machines=()
 
 reject() { echo "drill: $1" >&2 && exit 2; }
 
@@ -27,6 +27,10 @@ while [ $# -gt 0 ]; do
 done
 [ ${#faults[@]} != 0 ] || faults=(upgrade power partition replace)
 [ ${#machines[@]} != 0 ] || machines=("${servers[@]}" "${workers[@]}")
+if [ -z "$older" ]; then
+  older=$ENGRAM_CACHE/last-release/engram
+  [ "${faults[0]}" = upgrade ] && [ -x "$older" ] || older=$ENGRAM_BIN
+fi
 [ -x "$harness" ] || reject "$harness is missing; run make harness"
 begin_suite "cluster outages" --from "$older" "${faults[@]}" "${machines[@]}"
 

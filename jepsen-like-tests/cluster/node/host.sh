@@ -3,7 +3,7 @@
 # shellcheck source=jepsen-like-tests/cluster/node/pods.sh
 . "$(dirname "$0")/pods.sh"
 begin_suite "node and machine" "$@"
-last_release=${LAST_RELEASE:-$ENGRAM_CACHE/last-release/engram}
+old_release=${RELEASE_0_2:-$ENGRAM_CACHE/release-0-2/engram}
 
 # mock FILE OUTPUT
 mock() { printf '#!/bin/sh\necho '\''%s'\''\n' "$2" | install -D /dev/stdin "$1"; }
@@ -90,12 +90,12 @@ check_deleted_data() {
 }
 
 check_released_node() {
-  mkdir released && ln -s "$last_release" released/engram
+  mkdir released && ln -s "$old_release" released/engram
   PATH=$SANDBOX/released:$PATH join_node three
   start_counter three
   kill_node three
   PATH=$ENGRAM_CACHE/containerd-2:$PATH join_node three
-  holds "a pod of the last release keeps running, under containerd 2" has_starts three 1
+  holds "a pod of release 0.2.0 keeps running, under containerd 2" has_starts three 1
   holds_now "its node keeps its path" fails has_standard_path three
   stop_node three
   touch three/node/kubelet/.standard-path

@@ -82,13 +82,13 @@ check_server_without_node() {
   holds "it reports the node that it cannot reach" prints 'ServerCannotReachPods.*--node' kubectl describe node far
 }
 
-check_last_release() {
-  local old=${LAST_RELEASE:-$ENGRAM_CACHE/last-release/engram} token
+check_node_without_tunnel() {
+  local old=${RELEASE_0_2:-$ENGRAM_CACHE/release-0-2/engram} token
   token=$(cluster_on main token node)
   ENGRAM_BIN=$old launch_engram old node --join "$(url_of main)" --token "$token"
   await_node old
   start_web old
-  holds "a node of the last release is reached directly" reach_each_other main old 4
+  holds "a node of release 0.2.0 is reached directly" reach_each_other main old 4
   holds "the node on the other subnet reports that it cannot" prints 'PodNetworkFailed.*earlier release' kubectl describe node far
   stop_engram old
   kubectl delete node old >/dev/null
@@ -123,5 +123,5 @@ check_paths
 check_tunnel_port main 192.0.2.2 far
 check_tunnel_port far 198.51.100.1 near
 check_server_without_node
-check_last_release
+check_node_without_tunnel
 check_changes

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use proto::log::entry::Payload;
-use raft::log::{FUZZ_OWNER, Log, LogEntry, LogLimits, MemoryLogFiles, RecordKind};
+use raft::log::{FUZZ_OWNER, Log, LogEntry, LogLimits, LogStart, MemoryLogFiles, RecordKind};
 
 const LIMITS: LogLimits =
     LogLimits { segment_bytes: 8 * 1024, cached_bytes_max: 200, unsynced_bytes_max: 1 << 20 };
@@ -33,7 +33,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 /// Returns segments with one entry, two entries, and so on.
 fn segments() -> Vec<Vec<u8>> {
     let files = MemoryLogFiles::new();
-    let opened = Log::<FuzzEntry>::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS);
+    let opened =
+        Log::<FuzzEntry>::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS, LogStart::default());
     let (log, mut driver, _) = opened.expect("an empty log opens");
     let mut segments = Vec::new();
     for index in 1..=4 {
@@ -77,7 +78,7 @@ fn parts() -> Vec<(u8, Vec<u8>)> {
         ends(GROUP_ENDS),
         (GROUP_ENDS, [3_u64.to_le_bytes(), 5_u64.to_le_bytes()].concat()),
         ends(SEGMENT_ENDS),
-        (NUMBERS, [3_u64.to_le_bytes(), 6_u64.to_le_bytes()].concat()),
+        (NUMBERS, [&3_u64.to_le_bytes()[..], &6_u64.to_le_bytes(), b"salt"].concat()),
         entry(3),
     ]
 }

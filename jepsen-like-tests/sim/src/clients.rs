@@ -175,7 +175,9 @@ impl SimClient {
     /// Checks that a revision was published to watchers before a response reported it.
     fn check_published(&self, process: &SimProcess, revision: i64) {
         let published = process.observer.published();
-        if published < revision {
+        // A member with a full disk returns the outcome of a write that it has not applied.
+        let may_lag = process.observer.was_short.load(std::sync::atomic::Ordering::Relaxed);
+        if published < revision && !may_lag {
             let process = process.observer.process;
             self.world().report(format_args!(
                 "{process} responded with revision {revision}, but has published {published}"

@@ -68,6 +68,7 @@ impl Nemesis {
     fn notice_the_dead(&self) {
         for member in self.cluster.running() {
             let process = self.cluster.process(member);
+            let process = process.filter(|it| !it.has_stopped_empty());
             if process.is_some_and(|process| !process.consensus().metrics().is_running) {
                 self.cluster.world.report(format_args!("m{member} stopped by itself"));
             }

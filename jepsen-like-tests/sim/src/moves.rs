@@ -122,8 +122,10 @@ pub(crate) async fn finish(cluster: &Arc<SimCluster>, plan: &SimPlan) {
                 break;
             }
             if Instant::now() > deadline {
-                return world
-                    .report(format_args!("{action:?} keeps failing in {state:?}: {error}"));
+                let difference = describe_difference(cluster, &source.cluster);
+                return world.report(format_args!(
+                    "{action:?} keeps failing in {state:?}: {error}; {difference}"
+                ));
             }
         }
         let is_intact = action == Action::SwitchBack && state(cluster).alarm.is_empty();
@@ -132,5 +134,15 @@ pub(crate) async fn finish(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         if is_intact && !theirs.starts_with(&own) {
             world.report(format_args!("the source has another history after the switch back"));
         }
+    }
+}
+
+/// Describes the first revision that both clusters have, but with different changes.
+fn describe_difference(cluster: &SimCluster, source: &SimCluster) -> String {
+    let (own, theirs) = (cluster.world.ledger.lock(), source.world.ledger.lock());
+    let mut pairs = (1..=own.newest()).filter_map(|it| own.at(it).zip(theirs.at(it)));
+    match pairs.find(|(own, theirs)| own != theirs) {
+        Some((own, theirs)) => format!("the cluster has {own:?}, and the source has {theirs:?}"),
+        None => "the histories are equal".to_owned(),
     }
 }

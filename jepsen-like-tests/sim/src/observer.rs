@@ -49,6 +49,8 @@ pub(crate) struct Observer {
     member: OnceLock<Weak<Member>>,
     /// The revision up to which events were published.
     published: AtomicI64,
+    /// Whether the process has been short of disk space, so that it may have delegated writes.
+    pub(crate) was_short: AtomicBool,
     /// Whether the member's state was corrupted on purpose, so that it contradicts the other
     /// members.
     is_corrupt: AtomicBool,
@@ -93,6 +95,7 @@ impl Observer {
             reader: OnceLock::new(),
             member: OnceLock::new(),
             published: AtomicI64::new(0),
+            was_short: AtomicBool::new(false),
             is_corrupt: disks.0[process.member].has_diverged.load(Ordering::Relaxed).into(),
             seen: Mutex::default(),
             dice: Mutex::new(world.dice(&format!("observer of {process}"))),

@@ -136,7 +136,7 @@ impl SimPlan {
         }
     }
 
-    /// Enables occasional NOSPACE alarms in a quarter of the runs.
+    /// Enables occasional NOSPACE alarms and full disks in a quarter of the runs.
     fn with_alarms(self, dice: &mut Dice) -> Self {
         let interval_ms = dice.chance(250).then(|| *dice.pick(&[(100, 2_000), (2_000, 8_000)]));
         Self { between_alarms_ms: interval_ms, ..self }

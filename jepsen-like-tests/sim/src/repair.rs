@@ -26,7 +26,7 @@ pub(crate) async fn pick_victims(cluster: &SimCluster, plan: &SimPlan) -> Vec<us
     }
     let is_prepared = |member: usize| {
         let version = cluster.process(member).map(|it| it.reader().state_machine_version());
-        version == Some(store::limits::CONTROLS_VERSION)
+        version >= Some(store::limits::CONTROLS_VERSION)
             && cluster.disks.0[member].contacts.lock().is_some()
     };
     let all = || (0..plan.members).all(is_prepared);

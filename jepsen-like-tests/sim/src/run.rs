@@ -92,6 +92,9 @@ pub fn run(settings: Settings) -> RunOutcome {
         plan = plan.with_repairs(&mut world.dice("repairs"));
     } else if settings.seed.is_multiple_of(MOVE_SEEDS) && settings.canary.is_none() {
         plan = plan.with_moves(&mut world.dice("moves of the plan"));
+    } else if settings.canary == Some(Canary::LostAlarm) {
+        // This bug has an effect only in a run with alarms.
+        plan.between_alarms_ms = Some((100, 2_000));
     }
     panics::listen();
     let runtime = Builder::new_current_thread()

@@ -1,19 +1,30 @@
-//! A simulated operator that occasionally raises the NOSPACE alarm and then disarms it.
+//! Occasional shortages of space: an operator raises the NOSPACE alarm and disarms it, or the disks
+//! of some members fill up and are freed.
 //!
 //! While the alarm is active, no client may add data. The observers check this rule when entries
-//! are applied.
+//! are applied. Full disks end without a command, so the cluster must then settle by itself.
 //!
 //! Must not know: which faults are active.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use raft::DiskBudget;
 
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::operator_client::{OperatorClient, OperatorTask, Pause, RETRY_INTERVAL};
 use crate::plan::SimPlan;
+
+/// The free space of three disks: a nearly full disk, a disk with only the reserve left, and a disk
+/// whose reserve is used up.
+const LOW_BUDGETS: [DiskBudget; 3] = [
+    DiskBudget { growth_bytes: 0, follow_bytes: 2_000, reserve_bytes: 16 << 20 },
+    DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 16 << 20 },
+    DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 0 },
+];
 
 /// Starts the operator if the plan includes alarms.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<OperatorClient> {
@@ -41,6 +52,10 @@ async fn toggle_alarm(
         if pause.is_on() {
             return operator;
         }
+        if operator.dice.chance(400) {
+            operator.fill_disks().await;
+            continue;
+        }
         operator.send_alarm(AlarmAction::Activate).await;
         clock::pass(operator.dice.millis(200, 5_000)).await;
         operator.disarm().await;
@@ -48,6 +63,24 @@ async fn toggle_alarm(
 }
 
 impl OperatorClient {
+    /// Fills the disks of about half of the members for a while. A restart frees a disk.
+    async fn fill_disks(&mut self) {
+        let mut filled = Vec::new();
+        for member in self.cluster.running() {
+            if let Some(process) = self.cluster.process(member).filter(|_| self.dice.chance(500)) {
+                let (name, budget) = (process.observer.process, *self.dice.pick(&LOW_BUDGETS));
+                self.cluster.world.note(format_args!("{name} is short of space: {budget:?}"));
+                process.observer.was_short.store(true, Ordering::Relaxed);
+                process.consensus().set_disk_budget(budget);
+                filled.push(process);
+            }
+        }
+        clock::pass(self.dice.millis(200, 5_000)).await;
+        filled
+            .iter()
+            .for_each(|process| process.consensus().set_disk_budget(DiskBudget::UNLIMITED));
+    }
+
     /// Disarms the alarm, retrying until a member confirms it.
     async fn disarm(&mut self) {
         while !self.send_alarm(AlarmAction::Deactivate).await {

@@ -105,6 +105,10 @@ impl CheckpointSink for ObservedSink {
         self.sink.discard(name)
     }
 
+    fn open(&mut self, expected: &[CheckpointFile]) -> Result<Arc<dyn Engine>, StorageError> {
+        self.sink.open(expected)
+    }
+
     fn finish(
         self: Box<Self>,
         expected: &[CheckpointFile],

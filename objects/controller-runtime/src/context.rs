@@ -103,6 +103,11 @@ impl Context {
 
     /// Returns a copy of the context whose client authenticates as this ServiceAccount.
     pub fn with_account(self, name: &'static str) -> Self {
+        if let Some(accounts) = self.accounts.clone() {
+            self.tasks.spawn(
+                self.shutdown.clone().run_until_cancelled_owned(accounts.create_ahead(name)),
+            );
+        }
         Self { client: self.client_of(name), ..self }
     }
 

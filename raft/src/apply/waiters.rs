@@ -6,7 +6,7 @@
 //!
 //! A command is bound to the term in which it was submitted, and no entry of another term carries
 //! it. Terms never decrease along the log. So once an entry of a later term is applied, a command
-//! that has not appeared never will, and may be proposed again.
+//! that has not appeared never will, and may be proposed again under a new request ID.
 //!
 //! Invariants: a request ID gets at most one response, and is removed when its waiter is dropped; a
 //! command is never reported as lost if a snapshot may have covered it. Must not know: openraft,

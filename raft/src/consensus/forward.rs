@@ -104,10 +104,11 @@ async fn send(core: Arc<Core>, commands: Vec<ForwardedCommand>) {
         commands.into_iter().map(|it| (it.command, it.reply)).unzip();
     let command = if batch.len() == 1 { batch.pop() } else { None };
     let header = Some(core.identity.header_to(leader));
+    let request = ProposeRequest { header, command, term, batch, delegated: None };
     let result = tokio::select! {
         biased;
         () = core.stopped() => return,
-        result = call(&core, leader, ProposeRequest { header, command, term, batch }) => result,
+        result = call(&core, leader, request) => result,
     };
     let accepts_batches = result.as_ref().is_ok_and(|response| response.accepts_batches);
     *core.forwarder.accepts_batches.lock() = accepts_batches.then_some(to);

@@ -33,10 +33,11 @@ impl Consensus {
         }
     }
 
-    /// Returns the data directories of this member, and of the current members that it has seen.
+    /// Returns the data directories of this member, and of the current members that it knows.
     pub fn known_identities(&self) -> Vec<KnownIdentity> {
         let (local, members) = (&self.core.identity, self.members());
-        let peers = members.iter().filter_map(|it| Some(local.known_mark(it.id)?.of_member(it.id)));
+        let others = members.iter().filter(|it| it.id != local.member_id());
+        let peers = others.filter_map(|it| Some(local.known_mark(it.id)?.of_member(it.id)));
         peers.chain([local.identity().data_mark.of_member(local.member_id())]).collect()
     }
 
@@ -52,7 +53,8 @@ impl Consensus {
         member == self.ids().1 || (self.is_live(member) && self.core.digests.agrees(member, index))
     }
 
-    /// Returns the reason why the Raft core has stopped, if that is damaged or rolled-back data.
+    /// Returns the reason why the Raft core has stopped, if that is damaged, rolled-back or lost
+    /// data.
     pub fn data_loss(&self) -> Option<String> {
         // The Raft library passes a storage error on only as text.
         let is_damage =

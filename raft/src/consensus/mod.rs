@@ -5,16 +5,18 @@
 //!
 //! Must not know: the meaning of commands, or its callers.
 
+mod delegation;
+pub(crate) mod disk_space;
 pub(crate) mod election;
 pub(crate) mod forward;
 mod inquiry;
-mod install;
 pub(crate) mod membership;
 pub(crate) mod metrics;
 mod peer_handler;
 pub(crate) mod read_index;
 pub(crate) mod retention;
 mod shutdown;
+pub(crate) mod superseded;
 mod verification;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -99,7 +101,6 @@ pub(crate) struct Core {
     pub(crate) receiving: Arc<crate::snapshot::receiving::SnapshotReceiver>,
     /// The lock that serializes membership changes.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    pub(crate) addresses: crate::network::Addresses,
     pub(crate) removal: crate::consensus::membership::removal::Removal,
     pub(crate) blocking: BlockingRunner,
     pub(crate) runtime: tokio::runtime::Handle,
@@ -110,13 +111,15 @@ pub(crate) struct Core {
     pub(crate) is_unfit: AtomicBool,
     /// Whether this member is low on disk space; see [`Consensus::set_disk_low`].
     pub(crate) is_disk_low: AtomicBool,
+    pub(crate) space: Arc<crate::space::SpaceLedger>,
     /// Signals a pre-vote from a member with a shorter log, which cannot get this member's vote.
     pub(crate) rival_lags: tokio::sync::Notify,
     /// The time at which this member last requested pre-votes.
     pub(crate) campaigned_at: parking_lot::Mutex<Option<Instant>>,
     pub(crate) transfers: crate::consensus::election::transfer::Transfers,
     pub(crate) links: Arc<crate::leadership::links::LeaderLinks>,
-    /// The reason why this member stopped itself, which it does if its data was rolled back.
+    /// The reason why this member stopped itself, which it does if its data was rolled back or
+    /// lost.
     pub(crate) fault: OnceLock<String>,
     pub(crate) next_id: AtomicU64,
     pub(crate) stopping: AtomicBool,
@@ -218,13 +221,11 @@ impl Consensus {
     /// *Errors*: [`ProposeError::is_outcome_unknown`] returns whether the command may still take
     /// effect. *Cancellation*: dropping the future does not withdraw the command.
     /// *Durability*: on return a quorum has stored the command.
-    pub async fn propose(&self, mut command: Command) -> Result<Outcome, ProposeError> {
+    pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
         let core = &self.core;
-        let header = command.header.get_or_insert_default();
-        header.id = core.new_id();
         let deadline = Instant::now() + core.config.timing.request_timeout();
-        let mut attempt = ProposalAttempt { core, id: header.id, maybe_accepted: None };
-        let route = attempt.run(&command);
+        let mut attempt = ProposalAttempt { core, maybe_accepted: None };
+        let route = attempt.run(command);
         match tokio::time::timeout_at(deadline, route).await {
             Ok(result) => result,
             Err(_) => Err(attempt.maybe_accepted.unwrap_or(ProposeError::TimedOut)),
@@ -387,19 +388,6 @@ impl Consensus {
         }
         Ok(response)
     }
-
-    /// Waits until everything that was committed before this member started is applied again, so
-    /// that local reads cannot show an older state than before the restart.
-    ///
-    /// *Errors*: [`ReadIndexError::TimedOut`] when no quorum was found within `wait`.
-    pub async fn wait_for_recovery(&self, wait: Duration) -> Result<(), ReadIndexError> {
-        let recovered = self.core.raft.wait_for_recovery(Some(wait)).await;
-        let metrics = recovered.map_err(|_| ReadIndexError::TimedOut)?;
-        match &metrics.last_applied {
-            Some(applied) => self.core.wait_applied(to_store(applied).index).await,
-            None => Ok(()),
-        }
-    }
 }
 
 fn removes(request: &peer::AskLeaderRequest, member: MemberId) -> bool {
@@ -410,7 +398,6 @@ fn removes(request: &peer::AskLeaderRequest, member: MemberId) -> bool {
 /// The state of one proposal while it is being routed to the leader.
 struct ProposalAttempt<'a> {
     core: &'a Core,
-    id: u64,
     /// The error to return on timeout, set once a leader may have accepted the command.
     maybe_accepted: Option<ProposeError>,
 }
@@ -426,20 +413,24 @@ enum HandOverOutcome {
 }
 
 impl ProposalAttempt<'_> {
-    async fn run(&mut self, command: &Command) -> Result<Outcome, ProposeError> {
+    async fn run(&mut self, mut command: Command) -> Result<Outcome, ProposeError> {
         loop {
             if self.core.is_stopped() {
                 return Err(ProposeError::Stopped);
             }
             let seen = self.core.leadership();
-            let mut waiting = self.core.waiters.wait_local(self.id, seen.term);
+            // Invariant: each attempt has its own ID. An earlier attempt may still be in a queue,
+            // and its rejection must not be taken for the rejection of this attempt.
+            let id = self.core.new_id();
+            command.header.get_or_insert_default().id = id;
+            let mut waiting = self.core.waiters.wait_local(id, seen.term);
             let handed = tokio::select! {
                 biased;
                 result = &mut waiting.receiver => match result {
                     Ok(Err(ProposeError::NoLeader)) => HandOverOutcome::NotAccepted,
                     result => return result.unwrap_or(Err(ProposeError::Stopped)),
                 },
-                handed = self.hand_over(command, seen) => handed,
+                handed = self.hand_over(&command, seen) => handed,
             };
             match handed {
                 HandOverOutcome::Rejected(error) => return Err(error),

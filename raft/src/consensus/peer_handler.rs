@@ -1,21 +1,19 @@
 //! Handles calls from peers.
 //!
 //! Invariants: a call is handled only after its cluster, its receiver and the sender's data
-//! directory have been checked; a command received from a peer is never forwarded again.
+//! directory have been checked; a forwarded command is never forwarded again.
 //!
 //! Must not know: how calls arrive.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
 use proto::peer;
 use store::MemberId;
@@ -23,7 +21,9 @@ use tokio::time::Instant;
 
 use super::Core;
 use super::election::raft_clock::wins_tie;
-use super::install::install_snapshot;
+use super::membership::removal::is_former_member;
+use super::superseded::stop_if_superseded;
+use crate::apply::machine::SnapshotData;
 use crate::apply::waiters::{Receipt, WaitGuard};
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
 use crate::limits::BATCH_COMMANDS_MAX;
@@ -48,8 +48,13 @@ impl Handler {
         if self.core.is_stopped() {
             return Err(PeerError::Rejected("the member stops".to_owned()));
         }
+        stop_if_superseded(&self.core, header);
         let identity = &self.core.identity;
         let from = header.map(|header| MemberId(header.from_member_id));
+        // After `--force-new-cluster`, the former members may still elect leaders of another log.
+        if let Some(from) = from.filter(|from| is_former_member(&self.core, *from)) {
+            return Err(PeerError::Identity(format!("member {from} was removed from the cluster")));
+        }
         if from.is_none_or(|from| identity.known_mark(from).is_some()) {
             return identity.check(header);
         }
@@ -67,6 +72,7 @@ impl Handler {
         let decode_error = Arc::new(Mutex::new(None));
         let pending = Arc::new(Mutex::new(PendingAppends::default()));
         let requests = stream::iter([first]).chain(requests);
+        let requests = super::disk_space::admit_appends(&self.core, requests, &decode_error);
         let input = decode_appends(
             requests,
             from,
@@ -96,48 +102,17 @@ impl Handler {
         if let Some(digest_report) = &request.applied {
             self.core.digests.record_peer_report(from, digest_report);
         }
-        let sequence = request.sequence;
+        let (sequence, budget) = (request.sequence, request.budget);
         let request = convert::append_from_message(request)?;
-        let (vote, prev) = (request.vote, request.prev_log_id);
-        let last = request.entries.last().map(|entry| entry.log_id).or(prev);
-        let is_heartbeat = request.entries.is_empty();
-        let mut appended = pin!(self.core.raft.append_entries(request));
-        let wait_max = Duration::from_millis(self.core.config.timing.heartbeat_ms / 2);
-        let response = match tokio::time::timeout(wait_max, &mut appended).await {
-            Ok(response) => response,
-            // openraft responds only after all earlier entries are synced. A slow disk on this
-            // member must not cost the leader its leadership, and the leader uses only the timing
-            // of this response.
-            Err(_) if is_heartbeat && self.follows(vote).await? => {
-                return Ok(respond(&self.core, sequence, vote, &Ok(prev)));
-            }
-            Err(_) => appended.await,
-        };
-        let result = match response.map_err(stopped)? {
-            AppendEntriesResponse::Success => Ok(last),
-            AppendEntriesResponse::PartialSuccess(matched) => Ok(matched),
-            AppendEntriesResponse::Conflict => {
-                let at =
-                    prev.ok_or_else(|| convert::malformed("a conflict without a previous log ID"))?;
-                if is_heartbeat {
-                    // A heartbeat refers to an entry that this member has acknowledged to the same
-                    // leader, so a conflict means lost data.
-                    self.core.stop_with_fault(rollback_message(self.core.identity.member_id(), at));
-                }
-                Err(openraft::raft::StreamAppendError::Conflict(at))
-            }
-            AppendEntriesResponse::HigherVote(higher) => {
-                Err(openraft::raft::StreamAppendError::HigherVote(higher))
-            }
-        };
+        self.core.space.record_leader(request.vote.leader_id.term, budget);
+        let (vote, is_heartbeat) = (request.vote, request.entries.is_empty());
+        let result = self.core.raft.append_entries(request).await.map_err(stopped)?;
+        if is_heartbeat && let Err(AppendError::Conflict { log_id, .. }) = result {
+            // A heartbeat refers to an entry that this member has acknowledged to the same leader,
+            // so a conflict means lost data.
+            self.core.stop_with_fault(rollback_message(self.core.identity.member_id(), log_id));
+        }
         Ok(respond(&self.core, sequence, vote, &result))
-    }
-
-    /// Returns whether this member follows the leader with that vote, after processing all requests
-    /// received so far.
-    async fn follows(&self, leader: Vote) -> Result<bool, PeerError> {
-        let follows = self.core.raft.with_raft_state(move |state| *state.vote_ref() == leader);
-        follows.await.map_err(stopped)
     }
 
     async fn handle_vote(
@@ -146,7 +121,8 @@ impl Handler {
         pre: bool,
     ) -> Result<peer::VoteResponse, PeerError> {
         self.check(request.header.as_ref()).await?;
-        let request = convert::vote_request_from_message(&request)?;
+        let own = self.core.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let request = convert::vote_request_from_message(&request, own.map_err(stopped)?)?;
         let response = if pre {
             let rival = (request.vote.leader_id.voted_for, request.last_log_id);
             self.core.raft.pre_vote(request).await.map(|mut response| {
@@ -188,10 +164,13 @@ impl Handler {
         self.check_term(begin.vote.as_ref())?;
         let turn = self.core.receiving.acquire_turn().await?;
         if begin.is_offer {
+            let total_bytes =
+                begin.files.iter().fold(0, |sum, it| it.size_bytes.saturating_add(sum));
             let held_bytes = self
                 .core
                 .receiving
                 .received_bytes_per_file(&snapshot::announced_files(begin.files));
+            super::disk_space::admit_snapshot(&self.core, total_bytes, &held_bytes)?;
             return Ok(peer::SnapshotResponse { vote: None, held_bytes });
         }
         tracing::info!(peer = %from, files = begin.files.len(), "receiving a snapshot");
@@ -201,8 +180,10 @@ impl Handler {
             blocking: self.core.blocking,
         };
         let received = receiver.receive(&turn, begin, chunks).await?;
-        let vote = install_snapshot(&self.core.raft, received).await?;
-        let vote = Some(convert::vote_to_message(&vote));
+        let snapshot = SnapshotData::Received(received.sink, received.files);
+        let snapshot = openraft::Snapshot { meta: received.meta, snapshot };
+        let installed = self.core.raft.install_full_snapshot(received.vote, snapshot).await;
+        let vote = Some(convert::vote_to_message(&installed.map_err(stopped)?.vote));
         Ok(peer::SnapshotResponse { vote, held_bytes: Vec::new() })
     }
 
@@ -226,7 +207,14 @@ impl Handler {
         request: peer::ProposeRequest,
     ) -> Result<peer::ProposeResponse, PeerError> {
         self.check(request.header.as_ref()).await?;
-        let peer::ProposeRequest { command, term, batch, .. } = request;
+        let peer::ProposeRequest { command, term, batch, delegated, .. } = request;
+        if let Some(command) = delegated {
+            let result = match super::delegation::serve(&self.core, command).await {
+                Ok(outcome) => peer::propose_response::Result::Outcome(outcome),
+                Err(error) => peer::propose_response::Result::Refusal(self.rejection_for(error)),
+            };
+            return Ok(peer::ProposeResponse { result: Some(result), ..Default::default() });
+        }
         let deadline = Instant::now() + self.core.config.timing.request_timeout();
         let leadership = self.core.leadership();
         let enqueue = |command: proto::log::Command| {
@@ -353,6 +341,7 @@ impl Handler {
     }
 
     async fn handle_hello(&self, request: peer::HelloRequest) -> peer::HelloResponse {
+        stop_if_superseded(&self.core, request.header.as_ref());
         let report = match (request.inquiry, self.core.leader_calls.get()) {
             (Some(inquiry), Some(calls)) => calls.report(inquiry).await,
             _ => None,
@@ -375,6 +364,7 @@ impl Handler {
             members_committed: self.core.is_membership_committed(),
             connected_ms: Some(self.connected_ms()),
             report,
+            asker_was_removed: Some(self.core.reader.is_removed(MemberId(caller))),
         }
     }
 }
@@ -425,7 +415,7 @@ fn decode_appends(
 fn respond_to_next(
     core: &Core,
     pending: &Mutex<PendingAppends>,
-    result: Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>,
+    result: Result<openraft::raft::AppendResult<TypeConfig>, Fatal<TypeConfig>>,
 ) -> AppendResult {
     let result = result.map_err(stopped)?;
     let next = pending.lock().0.pop_front();
@@ -438,18 +428,19 @@ fn respond(
     core: &Core,
     sequence: u64,
     vote: Vote,
-    result: &StreamAppendResult<TypeConfig>,
+    result: &openraft::raft::AppendResult<TypeConfig>,
 ) -> peer::AppendResponse {
-    if !matches!(result, Err(openraft::raft::StreamAppendError::HigherVote(_))) {
+    if !matches!(result, Err(AppendError::HigherVote(_))) {
         core.contact.record_heard(vote.leader_id.term, vote.leader_id.voted_for);
     }
     let mut response = convert::append_result_to_message(sequence, result);
     response.applied = core.digests.newest();
+    response.budget = core.space.report_to_leader();
     core.links.report(vote.leader_id.term, &mut response);
     response
 }
 
-pub(super) fn stopped(error: impl std::fmt::Display) -> PeerError {
+fn stopped(error: impl std::fmt::Display) -> PeerError {
     PeerError::Rejected(format!("the member stops: {error}"))
 }
 

@@ -48,11 +48,11 @@ struct ReadWaiter {
 }
 
 /// A guard that notifies the read index task when it is dropped.
-struct NotifyOnDrop<'a>(&'a Notify);
+struct NotifyOnDrop(Arc<ReadQueue>);
 
-impl Drop for NotifyOnDrop<'_> {
+impl Drop for NotifyOnDrop {
     fn drop(&mut self) {
-        self.0.notify_one();
+        self.0.notify.notify_one();
     }
 }
 
@@ -76,13 +76,16 @@ impl ReadIndex {
             others.push(waiting);
             others.len() == 1
         };
-        // The guard wakes the read index task even if this future is dropped.
-        let notify_guard = is_first.then(|| NotifyOnDrop(&self.shared.notify));
-        if notify_guard.is_some() {
-            // Yield so that reads from other runnable tasks can join the same round.
-            tokio::task::yield_now().await;
+        if is_first {
+            let notify_guard = NotifyOnDrop(Arc::clone(&self.shared));
+            // The later reads depend on this notification, so it gets its own task: this future may
+            // be part of a stream that is not polled while its client does not read.
+            tokio::spawn(async move {
+                // Yield so that reads from other runnable tasks can join the same round.
+                tokio::task::yield_now().await;
+                drop(notify_guard);
+            });
         }
-        drop(notify_guard);
         receiver.await.unwrap_or(Err(ReadIndexError::Stopped))
     }
 
@@ -126,7 +129,14 @@ async fn run_round(core: &Core, leadership: Leadership) -> Round {
     let peer = core.peer(leader, Lane::Heartbeat).ok_or(ReadIndexError::NoLeader)?;
     let request = peer::ReadIndexRequest { header: Some(core.identity.header_to(leader)) };
     let deadline = core.config.timing.lease();
-    let response = tokio::time::timeout(deadline, peer.read_index(request)).await;
+    // A frozen leader never responds, and all later reads wait for this round.
+    let is_replaced = |now: &Leadership| now.term > leadership.term && now.leader.is_some();
+    let mut changes = core.leadership_changes.clone();
+    let response = tokio::select! {
+        biased;
+        response = tokio::time::timeout(deadline, peer.read_index(request)) => response,
+        Ok(_) = changes.wait_for(is_replaced) => return Err(ReadIndexError::LeaderChanged),
+    };
     let response = response.map_err(|_| ReadIndexError::TimedOut)?;
     match response.map_err(|_| ReadIndexError::TimedOut)?.result {
         Some(peer::read_index_response::Result::Confirmed(confirmed)) => {
@@ -147,12 +157,18 @@ fn rejection_to_error(rejection: &peer::Refusal) -> ReadIndexError {
 }
 
 impl Consensus {
+    /// Returns whether the leader completes a round of heartbeats. Unlike a read, this does not
+    /// wait until any entry is applied.
+    pub async fn probe_leader(&self) -> bool {
+        self.core.read_index.join().await.is_ok()
+    }
+
     /// Returns whether this member is the leader according to its lease, that is, a recent
     /// acknowledgement by a quorum. Sends no message. If true, the local state includes everything
     /// this member committed before the call.
     ///
-    /// This is not enough for a linearizable read: a voter that restarts forgets its promise not to
-    /// elect another leader, so a newer leader may exist for less than an election timeout.
+    /// This is not enough for a linearizable read: the lease relies on the clocks and the election
+    /// timeouts of all voters, so a newer leader may exist for a short time.
     pub async fn leads_by_lease(&self) -> bool {
         let core = &self.core;
         let has_lease = || {

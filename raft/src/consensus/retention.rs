@@ -63,6 +63,9 @@ impl Growth {
 /// zero, because a follower that lags by one entry would then need a snapshot.
 const LOW_DISK_LOG_BYTES: u64 = 8 << 20;
 
+/// The shrinkage of the state that is worth a flush on a full disk. *Units*: bytes.
+const FREED_BYTES_MIN: u64 = 4 << 20;
+
 impl Consensus {
     /// Keeps the log short while `is_low` is set. A lagging follower needs a snapshot sooner.
     pub fn set_disk_low(&self, is_low: bool) {
@@ -140,6 +143,8 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut flushed_bytes = 0;
     let mut flushed_entries = 0;
     let mut flushed_at = Instant::now();
+    // The largest size of the state since the last flush.
+    let mut peak_bytes = 0;
     let mut join = JoinProgress::default();
     loop {
         tokio::select! {
@@ -161,16 +166,27 @@ pub(crate) async fn run(core: Arc<Core>) {
         join.update(&core, cut_index(applied.index, &growth, &core.config.retention, false));
         let retention = &current_retention(&core, &join);
         purge_log(&core, &growth, retention).await;
+        let state_bytes = core.reader.sizes().in_use_bytes;
+        peak_bytes = state_bytes.max(peak_bytes);
+        // A flush releases a part of the reserve, which the program that fills the disk then takes.
+        let may_wait = core.space.is_full() && !has_freed_space(&core, peak_bytes - state_bytes);
         let due = bytes - flushed_bytes >= retention.flush_bytes
-            || flushed_at.elapsed() >= retention.flush_interval;
+            || flushed_at.elapsed() >= retention.flush_interval && !may_wait;
         if !due || entries == flushed_entries {
             continue;
         }
         (flushed_bytes, flushed_entries, flushed_at) = (bytes, entries, Instant::now());
+        peak_bytes = state_bytes;
         if core.raft.trigger().snapshot().await.is_err() {
             return;
         }
     }
+}
+
+/// Returns whether a finished compaction has removed enough rows to be worth a flush.
+fn has_freed_space(core: &Core, freed_bytes: u64) -> bool {
+    freed_bytes >= FREED_BYTES_MIN
+        && core.reader.physically_compacted_revision() >= core.reader.compacted_revision()
 }
 
 /// Removes the part of a snapshot whose transfer was abandoned.

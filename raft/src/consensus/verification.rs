@@ -1,7 +1,7 @@
 //! Reads all stored values and log entries slowly in the background, so that damage is noticed
 //! before a client or a follower needs them.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use tokio::time::sleep;
 
 use super::{Consensus, Core};
 use crate::limits::VERIFIED_STATE_BYTES;
+use crate::log::ReadFailure;
 
 /// The size of a part, and the pause before each. They limit the reading to 20 MiB a second.
 const PART_BYTES: usize = 2 << 20;
@@ -54,8 +55,7 @@ async fn verify_state(core: &Core) {
 async fn verify_log(core: &Core) {
     let Err(error) = read_log_directory(core).await else { return };
     tracing::error!(%error, "cannot read the Raft log");
-    let is_wrong = matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::NotFound);
-    if is_wrong || error.to_string().contains("Input/output error") {
+    if ReadFailure::of(&error) == ReadFailure::Damage {
         core.reader.record_damage(error.to_string());
     }
 }

@@ -1,14 +1,15 @@
 //! Adds this member's identity to outgoing calls, and checks the identity of incoming calls.
 //!
-//! Invariants: a call is accepted only if it is for this cluster and this member; the data
-//! directory with which a peer was first seen is remembered forever, so that a wiped peer that
-//! computes the same ID is rejected instead of voting a second time.
+//! Invariants: a call is accepted only if it is for this cluster and this member; a peer is
+//! accepted only with the data directory that the membership records for it or, until then, with
+//! which it was first seen. A wiped peer that computes the same ID therefore cannot vote a second
+//! time.
 //!
 //! Must not know: how a call arrives.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -20,8 +21,13 @@ use crate::errors::{PeerError, StartError};
 use crate::limits;
 use crate::log::LogFiles;
 
-/// The name of the file in the log directory that stores the peers' data directory marks.
+/// The name of the file in the log directory that stores the marks of the peers that were seen
+/// before the membership had their marks.
 const KNOWN_PEERS_FILE: &str = "known-peers";
+
+/// The name of the file in the log directory that keeps a member from starting once its cluster has
+/// rejected the directory. It holds the ID of the member that did so.
+const SUPERSEDED_FILE: &str = "superseded";
 
 const KNOWN_PEERS_MAGIC: [u8; 4] = *b"EGKP";
 const KNOWN_PEERS_VERSION: u8 = 1;
@@ -78,9 +84,36 @@ fn decode_marks(bytes: &[u8]) -> Option<BTreeMap<u64, DataMark>> {
     chunks.map(row).collect()
 }
 
+/// Rejects a start from a data directory that the cluster has rejected before.
+pub(crate) fn check_not_superseded(files: &dyn LogFiles) -> Result<(), StartError> {
+    let Some(witness) = files.read_file(SUPERSEDED_FILE)? else { return Ok(()) };
+    Err(StartError::Identity(format!(
+        "member {} knows this member with another data directory: check --data-dir; if the data is \
+         lost, replace the member with `engram ctl member replace`. To use this directory anyway, \
+         stop the members of the old cluster, and delete the file {SUPERSEDED_FILE:?} in {}",
+        String::from_utf8_lossy(&witness).trim(),
+        files.describe()
+    )))
+}
+
+/// Returns the mark that the membership records for a member.
+pub(crate) type RecordedMarks = Box<dyn Fn(MemberId) -> Option<DataMark> + Send + Sync>;
+
+/// What the data directories in a `Hello` response show about the responder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recognition {
+    /// It belongs to another cluster, or is known with another directory.
+    Foreign,
+    /// At least one of the two knows the other with its present directory.
+    Known,
+    /// Neither knows the other's present directory.
+    Unknown,
+}
+
 /// This member's identity, and the known data directory marks of its peers.
 pub(crate) struct LocalIdentity {
     identity: Identity,
+    recorded: OnceLock<RecordedMarks>,
     known: Mutex<BTreeMap<u64, DataMark>>,
     /// The log directory, locked while the known-peers file is written. The separate lock keeps
     /// readers from waiting for the disk.
@@ -89,7 +122,23 @@ pub(crate) struct LocalIdentity {
 
 impl LocalIdentity {
     pub(crate) fn new(identity: Identity, known: KnownPeers) -> Self {
-        Self { identity, known: Mutex::new(known.marks), files: Mutex::new(known.files) }
+        Self {
+            identity,
+            recorded: OnceLock::new(),
+            known: Mutex::new(known.marks),
+            files: Mutex::new(known.files),
+        }
+    }
+
+    /// Sets the source of the membership's marks. Later calls change nothing.
+    pub(crate) fn set_recorded_marks(&self, recorded: RecordedMarks) {
+        drop(self.recorded.set(recorded));
+    }
+
+    /// Records that `witness` knows this member with another data directory, so that the member
+    /// does not start again. *Durability*: on return.
+    pub(crate) fn record_superseded(&self, witness: MemberId) -> io::Result<()> {
+        self.files.lock().write_file(SUPERSEDED_FILE, format!("{witness}\n").as_bytes())
     }
 
     pub(crate) fn member_id(&self) -> MemberId {
@@ -117,9 +166,36 @@ impl LocalIdentity {
         Err(io::Error::new(io::ErrorKind::InvalidData, text))
     }
 
-    /// Returns the data directory mark with which `member` was first seen.
+    /// Returns the mark of the only data directory that may act as `member`, if it is known.
     pub(crate) fn known_mark(&self, member: MemberId) -> Option<DataMark> {
-        self.known.lock().get(&member.0).copied()
+        if member == self.identity.member_id {
+            return Some(self.identity.data_mark);
+        }
+        let recorded = self.recorded.get().and_then(|recorded| recorded(member));
+        recorded.or_else(|| self.known.lock().get(&member.0).copied())
+    }
+
+    /// Compares the data directories in a response with those that this member knows.
+    pub(crate) fn recognize(&self, response: &HelloResponse) -> Recognition {
+        let responder = self.known_mark(MemberId(response.member_id));
+        let responder = responder.map(|mark| response.identity[..] == mark.0);
+        if response.cluster_id != self.identity.cluster_id.0 || responder == Some(false) {
+            Recognition::Foreign
+        } else if responder.is_some() || response.asker_identity[..] == self.identity.data_mark.0 {
+            Recognition::Known
+        } else {
+            Recognition::Unknown
+        }
+    }
+
+    /// Returns whether a call is for this member with another data directory, and comes from a
+    /// member whose own directory is not known to be wrong.
+    pub(crate) fn is_for_other_directory(&self, header: &PeerHeader) -> bool {
+        let Identity { cluster_id, member_id, data_mark } = self.identity;
+        let from = MemberId(header.from_member_id);
+        <[u8; 16]>::try_from(&header.to_identity[..]).is_ok_and(|mark| mark != data_mark.0)
+            && (header.cluster_id, header.to_member_id) == (cluster_id.0, member_id.0)
+            && self.known_mark(from).is_none_or(|mark| header.from_identity[..] == mark.0)
     }
 
     /// Builds the header of a call to `member`. The header includes the target's data directory
@@ -133,12 +209,14 @@ impl LocalIdentity {
             to_member_id: member.0,
             from_identity: Bytes::copy_from_slice(&self.identity.data_mark.0),
             to_identity: to.map_or(Bytes::new(), |mark| Bytes::copy_from_slice(&mark.0)),
+            from_leader: false,
         }
     }
 
     /// Records a peer's identity from its first response.
     ///
-    /// *Errors*: the peer is not `expected`, or it has a different data directory.
+    /// *Errors*: the peer is not `expected`, it runs a cluster of its own, or one of the two knows
+    /// the other with a different data directory.
     pub(crate) fn learn(
         &self,
         expected: MemberId,
@@ -153,6 +231,17 @@ impl LocalIdentity {
         }
         if response.member_id != expected.0 {
             return Err(PeerError::wrong_member(MemberId(response.member_id), expected));
+        }
+        // A wiped founder with its first flags lists only itself, which a real peer never does.
+        if matches!(&response.members[..], [only] if only.member_id == expected.0) {
+            return Err(PeerError::Identity(format!(
+                "member {expected} runs a cluster of its own"
+            )));
+        }
+        let seen = &response.asker_identity;
+        if !seen.is_empty() && seen[..] != self.identity.data_mark.0 {
+            let text = data_directory_mismatch_message(self.member_id(), expected);
+            return Err(PeerError::Identity(text));
         }
         self.check_mark(expected, mark_of(expected, &response.identity)?)
     }
@@ -232,8 +321,9 @@ impl LocalIdentity {
 fn data_directory_mismatch_message(member: MemberId, witness: MemberId) -> String {
     format!(
         "member {witness} knows member {member} with another data directory. If the cluster was \
-         restored from a snapshot, restore the member that still has its old data from the same \
-         snapshot. Otherwise member {member} lost its data: remove it and add a new member"
+         restored from a snapshot, stop the member that still has its old data, and restore it \
+         from the same snapshot into a new directory. Otherwise member {member} lost its data: \
+         replace it with `engram ctl member replace`"
     )
 }
 

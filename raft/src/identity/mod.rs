@@ -1,8 +1,8 @@
 //! A member's identity: etcd's static IDs, and the file that binds them to a data directory.
 //!
 //! Invariant: a data directory belongs to one `(cluster id, member id)` forever. A static ID
-//! contains no timestamp, so a wiped member would compute the same ID again. The identity file, and
-//! a check with the peers before a bootstrap, keep such a member from voting twice.
+//! contains no timestamp, so a wiped member would compute the same ID again. The random mark in the
+//! identity file, which the peers know, keeps such a member from voting twice.
 //!
 //! Must not know: openraft, sockets.
 

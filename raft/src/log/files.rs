@@ -15,6 +15,9 @@ use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use store::DiskReserve;
 
 /// A log directory.
 pub trait LogFiles: Debug + Send + Sync {
@@ -73,6 +76,7 @@ pub struct RealLogFiles {
     directory: PathBuf,
     /// The file that is kept open to hold the directory lock.
     _lock: File,
+    reserve: Option<Arc<dyn DiskReserve>>,
 }
 
 const LOCK_NAME: &str = "LOCK";
@@ -106,13 +110,23 @@ impl RealLogFiles {
             ),
             std::fs::TryLockError::Error(error) => error,
         })?;
-        Ok(Self { directory: directory.to_owned(), _lock: lock })
+        Ok(Self { directory: directory.to_owned(), _lock: lock, reserve: None })
     }
 
     /// Opens the directory for reading only, without the lock: for offline tools.
     pub fn open_read_only(directory: &Path) -> io::Result<Self> {
         let lock = File::open(directory)?;
-        Ok(Self { directory: directory.to_owned(), _lock: lock })
+        Ok(Self { directory: directory.to_owned(), _lock: lock, reserve: None })
+    }
+
+    /// Draws on `reserve` before each file is created.
+    #[must_use]
+    pub fn with_reserve(self, reserve: Arc<dyn DiskReserve>) -> Self {
+        Self { reserve: Some(reserve), ..self }
+    }
+
+    fn make_available(&self, bytes: u64) {
+        self.reserve.iter().for_each(|reserve| reserve.make_available(bytes));
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -120,10 +134,40 @@ impl RealLogFiles {
     }
 }
 
-/// Adds the file path and the attempted operation ("open", "sync") to an I/O error, keeping the
-/// error kind.
-fn context<'a>(action: &'a str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
-    move |error| io::Error::new(error.kind(), format!("{}: {action}: {error}", path.display()))
+/// An error of the operating system, with the file and the attempted operation ("open", "sync").
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {action}: {error}", path.display())]
+struct FileError {
+    path: PathBuf,
+    action: &'static str,
+    error: io::Error,
+}
+
+/// Wraps an I/O error in a [`FileError`], keeping the error kind.
+fn context<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
+    move |error| io::Error::new(error.kind(), FileError { path: path.to_owned(), action, error })
+}
+
+/// The meaning of a failed read of a file that must exist.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadFailure {
+    /// The file is missing or has wrong contents, or the disk cannot return one of its blocks.
+    Damage,
+    /// A later read may succeed, for example when fewer files are open.
+    Transient,
+}
+
+impl ReadFailure {
+    pub(crate) fn of(error: &io::Error) -> Self {
+        let wrapped = error.get_ref().and_then(|inner| inner.downcast_ref::<FileError>());
+        let cause = wrapped.map_or(error, |wrapped| &wrapped.error);
+        let is_wrong = matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound);
+        if is_wrong || cause.raw_os_error() == Some(store::EIO) {
+            Self::Damage
+        } else {
+            Self::Transient
+        }
+    }
 }
 
 impl LogFiles for RealLogFiles {
@@ -154,6 +198,7 @@ impl LogFiles for RealLogFiles {
     }
 
     fn create(&self, name: &str, length_bytes: u64) -> io::Result<Box<dyn LogFile>> {
+        self.make_available(length_bytes);
         let path = self.path(name);
         let file =
             OpenOptions::new().read(true).write(true).create(true).truncate(true).open(&path);
@@ -194,6 +239,7 @@ impl LogFiles for RealLogFiles {
     }
 
     fn write_file(&self, name: &str, content: &[u8]) -> io::Result<()> {
+        self.make_available(content.len() as u64);
         let new = format!("{name}.new");
         let path = self.path(&new);
         let written = || {
@@ -237,7 +283,22 @@ impl LogFile for RealLogFile {
 
 #[cfg(test)]
 mod tests {
-    use super::{LogFiles, RealLogFiles};
+    use std::io;
+    use std::path::Path;
+
+    use super::{LogFiles, ReadFailure, RealLogFiles, context};
+
+    #[test]
+    fn failed_read_is_classified_by_its_error_number_and_not_by_its_text() {
+        let classify = |number, path| {
+            let error = io::Error::from_raw_os_error(number);
+            ReadFailure::of(&context("read", Path::new(path))(error))
+        };
+        let too_many_open_files = 24;
+        assert_eq!(classify(store::EIO, "a"), ReadFailure::Damage);
+        assert_eq!(classify(too_many_open_files, "Input/output error"), ReadFailure::Transient);
+        assert_eq!(ReadFailure::of(&io::ErrorKind::InvalidData.into()), ReadFailure::Damage);
+    }
 
     #[test]
     fn locked_log_directory_cannot_be_opened_twice() {

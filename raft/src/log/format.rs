@@ -10,12 +10,12 @@
 //! segment header (64 bytes, little endian, then zeros up to 512)
 //!   0 magic "ENGRLOG\x01"   8 format u32   12 zero u32   16 cluster id u64   24 member id u64
 //!   32 segment number u64   40 first group's sequence u64   48 chain before it u32
-//!   52 zero   60 crc32c u32
+//!   52 salt u32   56 zero u32   60 crc32c u32
 //!
 //! group header (48 bytes), then the records
 //!   0 magic "GRP\x01"   4 body length u32   8 segment number u64   16 sequence u64
 //!   24 synced sequence u64   32 chain: crc of the group before u32   36 crc32c of the body u32
-//!   40 zero u32   44 crc32c of the header u32
+//!   40 salt u32   44 crc32c of the header u32
 //!
 //! record
 //!   0 payload length u32   4 kind u8   5 crc32c of kind and payload u32   9 payload
@@ -24,11 +24,13 @@
 //! Invariants: a group is valid only with its own segment's number, the expected sequence and the
 //! previous group's checksum, so that a recycled segment's stale groups are never read as new ones.
 //! A header can be checked on its own, so that a later group can be found beyond a damaged one.
-//! Decoding never panics, whatever the input.
+//! The salt distinguishes such a header from a stored value. Releases before 0.4.0 ignore the salt
+//! and write zero in its place. Decoding never panics, whatever the input.
 //!
 //! Must not know: files, Raft's rules.
 
 use bytes::Bytes;
+use sha1::{Digest as _, Sha1};
 
 use crate::limits::LOG_INDEX_MAX;
 
@@ -52,6 +54,53 @@ pub(crate) const GROUP_HEADER_BYTES: usize = 48;
 /// A record's length in bytes without its payload.
 pub(crate) const RECORD_HEADER_BYTES: usize = 9;
 
+/// The salt in the headers that a release before 0.4.0 wrote.
+pub(super) const NO_SALT: u32 = 0;
+
+/// Derives a log's salt from a random seed. The salt is never [`NO_SALT`].
+pub(super) fn new_salt(seed: u64) -> u32 {
+    let hash = Sha1::new().chain_update(b"log salt").chain_update(seed.to_be_bytes()).finalize();
+    u32_at(&hash, 0).max(1)
+}
+
+/// The position after a group, and the values that the next group must have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct LogEnd {
+    pub(crate) segment: u64,
+    pub(crate) offset: u64,
+    /// The sequence of the next group.
+    pub(crate) sequence: u64,
+    pub(crate) chain: u32,
+    /// The salt of the last header. The next group has another salt after a change of release.
+    pub(crate) salt: u32,
+}
+
+impl LogEnd {
+    pub(super) fn first_in(header: &SegmentHeader) -> Self {
+        Self {
+            segment: header.number,
+            offset: ALIGNMENT_BYTES as u64,
+            sequence: header.first_sequence,
+            chain: header.chain,
+            salt: header.salt,
+        }
+    }
+
+    pub(super) fn after(self, group: &GroupHeader) -> Self {
+        Self {
+            segment: self.segment,
+            offset: self.offset + group.stride_bytes(),
+            sequence: self.sequence + 1,
+            chain: group.crc,
+            salt: group.salt,
+        }
+    }
+
+    pub(super) fn is_continued_by(&self, group: &GroupHeader) -> bool {
+        (group.segment, group.sequence, group.chain) == (self.segment, self.sequence, self.chain)
+    }
+}
+
 /// The cluster and member that a log belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogOwner {
@@ -68,6 +117,7 @@ pub(crate) struct SegmentHeader {
     pub(crate) number: u64,
     pub(crate) first_sequence: u64,
     pub(crate) chain: u32,
+    pub(crate) salt: u32,
 }
 
 /// The reason why a segment header is invalid.
@@ -92,7 +142,8 @@ impl SegmentHeader {
             bytes.extend_from_slice(&field.to_le_bytes());
         }
         bytes.extend_from_slice(&self.chain.to_le_bytes());
-        bytes.extend_from_slice(&[0; 8]);
+        bytes.extend_from_slice(&self.salt.to_le_bytes());
+        bytes.extend_from_slice(&[0; 4]);
         bytes.extend_from_slice(&crc32c::crc32c(&bytes).to_le_bytes());
         bytes.resize(ALIGNMENT_BYTES, 0);
         bytes
@@ -121,6 +172,7 @@ impl SegmentHeader {
             number,
             first_sequence,
             chain: u32_at(header, 48),
+            salt: u32_at(header, 52),
         })
     }
 }
@@ -135,6 +187,7 @@ pub(crate) struct GroupHeader {
     pub(crate) synced_sequence: u64,
     pub(crate) chain: u32,
     body_crc: u32,
+    pub(crate) salt: u32,
     /// The header's own checksum, which the next group stores as its `chain`.
     pub(crate) crc: u32,
 }
@@ -155,6 +208,7 @@ impl GroupHeader {
             synced_sequence: u64_at(header, 24),
             chain: u32_at(header, 32),
             body_crc: u32_at(header, 36),
+            salt: u32_at(header, 40),
             crc,
         })
     }
@@ -229,6 +283,7 @@ impl GroupBuilder {
         sequence: u64,
         synced_sequence: u64,
         chain: u32,
+        salt: u32,
     ) -> (Vec<u8>, u32) {
         let (header, body) = self.bytes.split_at_mut(GROUP_HEADER_BYTES);
         let length = u32::try_from(body.len()).expect("a group is far below 4 GiB; see limits");
@@ -239,6 +294,7 @@ impl GroupBuilder {
         header[24..32].copy_from_slice(&synced_sequence.to_le_bytes());
         header[32..36].copy_from_slice(&chain.to_le_bytes());
         header[36..40].copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
+        header[40..44].copy_from_slice(&salt.to_le_bytes());
         let crc = crc32c::crc32c(&header[..44]);
         header[44..48].copy_from_slice(&crc.to_le_bytes());
         let padded = self.bytes.len().next_multiple_of(ALIGNMENT_BYTES);
@@ -360,12 +416,12 @@ mod tests {
     #[test]
     fn segment_header_encoding_is_stable() {
         let owner = LogOwner { cluster_id: 0x1122, member_id: 0x3344 };
-        let header = SegmentHeader { owner, number: 5, first_sequence: 6, chain: 7 };
+        let header = SegmentHeader { owner, number: 5, first_sequence: 6, chain: 7, salt: 8 };
         let bytes = header.encode();
         assert_eq!(
             hex(&bytes[..60]),
             "454e47524c4f4701010000000000000022110000000000004433000000000000\
-             05000000000000000600000000000000070000000000000000000000"
+             05000000000000000600000000000000070000000800000000000000"
         );
         assert_eq!(bytes.len(), ALIGNMENT_BYTES);
         assert_eq!(SegmentHeader::decode(&bytes), Ok(header));
@@ -375,11 +431,12 @@ mod tests {
     fn record_group_encoding_is_stable() {
         let mut group = GroupBuilder::new();
         group.push(RecordKind::Committed, &position_bytes(1, 2));
-        let (bytes, crc) = group.finish(3, 4, 5, 6);
+        let (bytes, crc) = group.finish(3, 4, 5, 6, 7);
         assert_eq!(
             hex(&bytes[..36]),
             "475250011900000003000000000000000400000000000000050000000000000006000000"
         );
+        assert_eq!(hex(&bytes[40..44]), "07000000");
         assert_eq!(hex(&bytes[48..53]), "1000000003");
         assert_eq!(hex(&bytes[57..73]), "01000000000000000200000000000000");
         let header = GroupHeader::decode(&bytes).expect("a valid header");
@@ -391,7 +448,7 @@ mod tests {
     fn any_flipped_bit_in_a_group_is_detected() {
         let mut group = GroupBuilder::new();
         group.push(RecordKind::Entry, b"payload");
-        let (bytes, _) = group.finish(3, 4, 0, 6);
+        let (bytes, _) = group.finish(3, 4, 0, 6, 7);
         let length = GROUP_HEADER_BYTES + RECORD_HEADER_BYTES + 7;
         for bit in 0..length * 8 {
             let mut flipped = bytes.clone();

@@ -9,7 +9,7 @@
 //! input     kind u8, length u16, data; repeated
 //! kind 0    ends the group     data: its synced sequence u64, its sequence u64; both optional
 //! kind 6    ends the segment   even a segment without groups
-//! kind 7    sets next numbers  data: the segment's number u64, the group's sequence u64
+//! kind 7    sets next numbers  data: the segment's number u64, the group's sequence u64, the salt
 //! other     a record of this kind with this payload
 //! ```
 
@@ -21,9 +21,9 @@ use super::entry::LogEntry as _;
 use super::error::LogError;
 use super::format::{
     ALIGNMENT_BYTES, GROUP_HEADER_BYTES, GROUP_MAGIC, LogOwner, NUMBER_MAX, RECORD_HEADER_BYTES,
-    SegmentHeader, segment_name, u64_at,
+    SegmentHeader, segment_name, u32_at, u64_at,
 };
-use super::handle::{Driver, Log, LogLimits};
+use super::handle::{Driver, Log, LogLimits, LogStart};
 use super::inspect::inspect_files;
 use super::memory_files::MemoryLogFiles;
 use super::recover::TornTail;
@@ -42,7 +42,7 @@ const LIMITS: LogLimits =
 const LAID_OUT_BYTES_MAX: usize = 256 * 1024;
 
 /// The zero padding after a segment's groups, because segments are preallocated. *Units*: bytes.
-const AHEAD_BYTES: usize = 2 * ALIGNMENT_BYTES;
+const AHEAD_BYTES: usize = 3 * ALIGNMENT_BYTES;
 
 const GROUP_ENDS: u8 = 0;
 const SEGMENT_ENDS: u8 = 6;
@@ -101,7 +101,7 @@ fn check(files: &MemoryLogFiles, bytes: usize) {
 type OpenLog = (Log<Entry>, Driver<Entry>, Option<TornTail>);
 
 fn open(files: &MemoryLogFiles) -> Result<OpenLog, LogError> {
-    Log::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS)
+    Log::open(Arc::new(files.clone()), FUZZ_OWNER, LIMITS, LogStart::default())
 }
 
 /// The complete readable contents of a log.
@@ -151,6 +151,7 @@ fn build_segments(mut rest: &[u8]) -> Vec<(u64, Vec<u8>)> {
             NUMBERS => {
                 layout.number = number(data, 0).unwrap_or(layout.number);
                 layout.sequence = number(data, 8).unwrap_or(layout.sequence);
+                layout.salt = data.get(16..20).map_or(layout.salt, |salt| u32_at(salt, 0));
             }
             kind => layout.record(kind, data),
         }
@@ -170,6 +171,7 @@ struct Layout {
     bytes: usize,
     number: u64,
     sequence: u64,
+    salt: u32,
     /// The checksum that the next segment must continue from. `None` before the first segment,
     /// which may start with any value.
     chain: Option<u32>,
@@ -198,7 +200,9 @@ impl Layout {
             segment.extend(field.to_le_bytes());
         }
         // The chain and the checksums are filled in when the segment is sealed.
-        segment.extend([0; GROUP_HEADER_BYTES - 32]);
+        segment.extend([0; 8]);
+        segment.extend(self.salt.to_le_bytes());
+        segment.extend([0; GROUP_HEADER_BYTES - 44]);
         segment.append(&mut self.body);
         segment.resize(segment.len().next_multiple_of(ALIGNMENT_BYTES), 0);
         self.bytes += ALIGNMENT_BYTES;
@@ -208,7 +212,13 @@ impl Layout {
     fn begin_segment(&mut self) {
         if self.segment.is_empty() {
             let (number, first_sequence) = (self.number, self.sequence);
-            let header = SegmentHeader { owner: FUZZ_OWNER, number, first_sequence, chain: 0 };
+            let header = SegmentHeader {
+                owner: FUZZ_OWNER,
+                number,
+                first_sequence,
+                chain: 0,
+                salt: self.salt,
+            };
             self.segment = header.encode();
             self.bytes += ALIGNMENT_BYTES + AHEAD_BYTES;
         }

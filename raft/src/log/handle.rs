@@ -18,7 +18,7 @@ use super::backlog::LogBacklog;
 use super::entry::LogEntry;
 use super::error::LogError;
 use super::files::{LogFile, LogFiles};
-use super::format::{LogOwner, NUMBER_MAX, segment_name};
+use super::format::{LogOwner, NUMBER_MAX, new_salt, segment_name};
 use super::recover::{TornTail, read_entry, recover, verify_up_to};
 use super::state::{EntryLocation, LogPosition, LogState, RecordLocation};
 use super::wake::Wake;
@@ -43,6 +43,15 @@ impl Default for LogLimits {
     fn default() -> Self {
         Self { segment_bytes: 16 << 20, cached_bytes_max: 16 << 20, unsynced_bytes_max: 64 << 20 }
     }
+}
+
+/// The facts about a member that its log needs when it is opened.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LogStart {
+    /// A random number that clients cannot know. A log without a salt derives one from it.
+    pub seed: u64,
+    /// The last entry that the member's state has durably applied.
+    pub applied: Option<LogPosition>,
 }
 
 /// An open Raft log. Clones share the log.
@@ -96,9 +105,14 @@ impl<E: LogEntry> Log<E> {
         files: Arc<dyn LogFiles>,
         owner: LogOwner,
         limits: LogLimits,
+        start: LogStart,
     ) -> Result<(Self, Driver<E>, Option<TornTail>), LogError> {
         let recovered = recover(&*files, Some(owner), limits.cached_bytes_max, &mut |_, _, _| ())?;
-        let writer = LogWriter::open(Arc::clone(&files), owner, limits.segment_bytes, &recovered)?;
+        recovered.check_first_index(&*files, start.applied)?;
+        let missing = recovered.missing_entries();
+        let salt = new_salt(start.seed);
+        let writer =
+            LogWriter::open(Arc::clone(&files), owner, limits.segment_bytes, salt, &recovered)?;
         if let Some(TornTail { file, offset }) = &recovered.torn {
             tracing::warn!(
                 %file, offset, directory = %files.describe(),
@@ -123,7 +137,19 @@ impl<E: LogEntry> Log<E> {
             backlog: LogBacklog::default(),
         });
         let driver = Driver { shared: Arc::clone(&shared), writer, in_flight: Vec::new() };
-        Ok((Self { shared }, driver, recovered.torn))
+        let log = Self { shared };
+        if let (Some(missing), Some(applied)) = (missing, start.applied) {
+            tracing::warn!(
+                first = missing.start,
+                last = missing.end - 1,
+                "the raft log lacks entries that the state has applied; purging it up to the state"
+            );
+            // Order: look for a conflict first, because the purge removes the entry that shows it.
+            if !log.drop_conflicting(applied)? {
+                log.purge(applied)?;
+            }
+        }
+        Ok((log, driver, recovered.torn))
     }
 
     /// Appends entries; they are readable when this returns and durable when `done` is called.
@@ -362,8 +388,12 @@ impl<E> Front<E> {
         }
     }
 
-    /// Returns a record of the commit position, unless that position is already recorded.
+    /// Returns a record of the commit position, unless that position is already recorded. Returns
+    /// `None` while records are queued, because the position may depend on them.
     fn take_commit(&mut self) -> Option<PendingRecord<E>> {
+        if !self.queue.is_empty() {
+            return None;
+        }
         let committed = self.state.committed.filter(|_| std::mem::take(&mut self.owes_commit));
         committed.map(PendingRecord::Committed)
     }
@@ -426,18 +456,17 @@ impl<E: LogEntry> Driver<E> {
         }
         front.writing_since = None;
         front.state.trim();
-        let first_live = front.state.first_segment();
         drop(front);
         if purged {
-            self.forget_readers(first_live);
-            self.writer.recycle(first_live)?;
+            let first_kept = self.writer.recycle()?;
+            self.forget_readers(first_kept);
         }
         Ok(())
     }
 
-    fn forget_readers(&self, first_live: Option<u64>) {
+    fn forget_readers(&self, first_kept: u64) {
         let mut readers = self.shared.readers.lock().unwrap_or_else(PoisonError::into_inner);
-        readers.retain(|segment, _| first_live.is_some_and(|first| *segment >= first));
+        readers.retain(|segment, _| *segment >= first_kept);
     }
 
     fn fail(&mut self, error: &io::Error) {

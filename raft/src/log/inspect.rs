@@ -41,6 +41,9 @@ pub struct LogReport {
     pub last: store::LogId,
     /// The position up to which the log was purged.
     pub purged: Option<LogPosition>,
+    /// The entries between the purged position and the first entry, if there are any. The member
+    /// starts only if its state has applied them.
+    pub missing: Option<std::ops::Range<u64>>,
     /// The last recorded commit position.
     pub committed: Option<LogPosition>,
     /// A torn last write: it will be dropped when the member starts.
@@ -112,14 +115,18 @@ pub fn inspect_files(
         entries: state.first_index()..state.end_index(),
         last: last_log_id(state.last()),
         purged: state.purged,
+        missing: recovered.missing_entries(),
         committed: state.committed,
         torn: recovered.torn,
     })
 }
 
 /// Returns the term of the last vote, or `None` if the log has no readable vote.
+///
+/// *Errors*: the log is damaged, or has [missing entries](LogReport::missing).
 pub fn voted_term(files: &dyn LogFiles) -> Result<Option<u64>, LogError> {
     let recovered = recover::<Opaque>(files, None, 0, &mut |_, _, _| ())?;
+    recovered.check_first_index(files, None)?;
     let vote = recovered.state.vote.as_ref().and_then(|vote| decode_vote(vote));
     Ok(vote.map(|vote| vote.leader_id.term))
 }

@@ -2,7 +2,7 @@
 //!
 //! The first invalid group ends the log. If a later group records that group as synced, the log is
 //! damaged. Otherwise the process died while writing the group, so it was never acknowledged and is
-//! dropped.
+//! dropped. `tail` finds those later groups.
 //!
 //! Invariants: recovery only reads; it never panics, whatever the input; the same bytes give the
 //! same result.
@@ -10,6 +10,7 @@
 //! Must not know: how the log is written afterwards.
 
 use std::io;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -17,34 +18,13 @@ use super::entry::LogEntry;
 use super::error::LogError;
 use super::files::{LogFile, LogFiles};
 use super::format::{
-    ALIGNMENT_BYTES, BadSegment, FORMAT, GROUP_HEADER_BYTES, GroupHeader, LogOwner, NUMBER_MAX,
-    RECORD_HEADER_BYTES, Record, RecordKind, SegmentHeader, position_of, records, segment_name,
-    segment_number,
+    ALIGNMENT_BYTES, BadSegment, FORMAT, GROUP_HEADER_BYTES, GroupHeader, LogEnd, LogOwner,
+    NUMBER_MAX, RECORD_HEADER_BYTES, Record, RecordKind, SegmentHeader, position_of, records,
+    segment_name, segment_number,
 };
 use super::newest_segment::NewestSegment;
 use super::state::{LogPosition, LogState, RecordLocation};
-
-/// The position at which writing resumes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct LogEnd {
-    pub(crate) segment: u64,
-    pub(crate) offset: u64,
-    /// The sequence of the next group.
-    pub(crate) sequence: u64,
-    pub(crate) chain: u32,
-}
-
-impl LogEnd {
-    fn first_in(header: &SegmentHeader) -> Self {
-        let (segment, sequence) = (header.number, header.first_sequence);
-        Self { segment, offset: ALIGNMENT_BYTES as u64, sequence, chain: header.chain }
-    }
-
-    fn after(self, group: &GroupHeader) -> Self {
-        let (offset, sequence) = (self.offset + group.stride_bytes(), self.sequence + 1);
-        Self { offset, sequence, chain: group.crc, ..self }
-    }
-}
+use super::tail::{Tail, TailScan};
 
 /// The location of an incomplete write that was dropped from the end of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,10 +51,47 @@ pub(crate) struct RecoveredLog<E> {
     pub(crate) beyond: Vec<u64>,
 }
 
+impl<E: LogEntry> RecoveredLog<E> {
+    /// Returns the indexes between the purged position and the first entry, if there are any.
+    ///
+    /// A release before 0.4.0 could remove segments before it recorded their purge. The log is
+    /// usable if the state has applied the missing entries.
+    pub(crate) fn missing_entries(&self) -> Option<Range<u64>> {
+        let missing = self.state.purged?.index + 1..self.state.first_index();
+        let has_entries = self.state.first_index() < self.state.end_index();
+        (has_entries && !missing.is_empty()).then_some(missing)
+    }
+
+    /// Rejects the log if it lacks entries after `applied`, the state's last entry.
+    pub(crate) fn check_first_index(
+        &self,
+        files: &dyn LogFiles,
+        applied: Option<LogPosition>,
+    ) -> Result<(), LogError> {
+        let (Some(missing), Some(first)) = (self.missing_entries(), self.segments.first()) else {
+            return Ok(());
+        };
+        if applied.is_some_and(|applied| applied.index + 1 >= missing.end) {
+            return Ok(());
+        }
+        Err(LogError::Damaged {
+            directory: files.describe(),
+            file: segment_name(*first),
+            offset: 0,
+            problem: format!(
+                "the first entry is {}, after purged {}",
+                missing.end,
+                missing.start - 1
+            ),
+        })
+    }
+}
+
 /// Called for each valid record, with its segment's file name and its offset there.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(&str, u64, &Record);
 
-/// Reads the whole log. The log must belong to `owner`; `None` accepts any owner.
+/// Reads the whole log. The log must belong to `owner`; `None` accepts any owner. The caller must
+/// handle [`RecoveredLog::missing_entries`].
 pub(crate) fn recover<E: LogEntry>(
     files: &dyn LogFiles,
     owner: Option<LogOwner>,
@@ -252,23 +269,17 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         let Some(end) = cursor else {
             return self.finish_empty(beyond);
         };
-        let mut torn = false;
-        for (number, from) in std::iter::once((end.segment, end.offset))
-            .chain(beyond.iter().map(|number| (*number, 0)))
-        {
-            let evidence = self.highest_synced_sequence(number, from, end.sequence)?;
-            torn |= evidence.is_some();
-            if evidence.is_some_and(|synced| synced >= end.sequence) {
-                let problem = "a group that had been synced is corrupt".to_owned();
-                return Err(self.damaged(&segment_name(end.segment), end.offset, problem));
-            }
+        let tail = self.read_tail(end, beyond)?;
+        if tail == Tail::Damaged {
+            let problem = "a group that had been synced is corrupt".to_owned();
+            return Err(self.damaged(&segment_name(end.segment), end.offset, problem));
         }
         self.check_last_segment(Some(end.segment))?;
-        self.check_first_index(end)?;
         self.check_first_segment(&segments)?;
         let unproven = self.groups.iter().find(|(sequence, _)| *sequence > self.proven);
         let unproven_from = unproven.map_or(end.offset, |(_, offset)| *offset);
-        let torn = torn.then(|| TornTail { file: segment_name(end.segment), offset: end.offset });
+        let torn = (tail == Tail::Torn)
+            .then(|| TornTail { file: segment_name(end.segment), offset: end.offset });
         let (state, beyond) = (self.state, beyond.to_vec());
         Ok(RecoveredLog { state, end: Some(end), torn, unproven_from, segments, beyond })
     }
@@ -277,7 +288,11 @@ impl<E: LogEntry> LogRecovery<'_, E> {
     /// group records an earlier sync.
     fn finish_empty(self, beyond: &[u64]) -> Result<RecoveredLog<E>, LogError> {
         for number in beyond {
-            if self.highest_synced_sequence(*number, 0, 1)?.is_some_and(|synced| synced > 0) {
+            // No value is written before the first segment's header is synced, so all of these
+            // headers are real.
+            let bytes = self.read_whole(&segment_name(*number))?;
+            let mut headers = bytes.chunks(ALIGNMENT_BYTES).filter_map(GroupHeader::decode);
+            if headers.any(|header| header.segment == *number && header.synced_sequence > 0) {
                 let problem = "the segment's header is invalid".to_owned();
                 return Err(self.damaged(&segment_name(*number), 0, problem));
             }
@@ -288,22 +303,13 @@ impl<E: LogEntry> LogRecovery<'_, E> {
         Ok(RecoveredLog { state, end: None, torn: None, unproven_from: 0, segments, beyond })
     }
 
-    /// Returns the highest synced sequence recorded in a segment's group headers from offset `from`
-    /// on, considering only groups numbered `sequence` or higher. Returns `None` if there is no
-    /// such header.
-    fn highest_synced_sequence(
-        &self,
-        segment: u64,
-        from: u64,
-        sequence: u64,
-    ) -> Result<Option<u64>, LogError> {
-        let file = self.files.open(&segment_name(segment))?;
-        let bytes = read_from(&*file, from)?;
-        let headers = bytes.chunks(ALIGNMENT_BYTES).filter_map(GroupHeader::decode);
-        Ok(headers
-            .filter(|header| header.segment == segment && header.sequence >= sequence)
-            .map(|header| header.synced_sequence)
-            .max())
+    fn read_tail(&self, end: LogEnd, beyond: &[u64]) -> Result<Tail, LogError> {
+        let last = self.files.open(&segment_name(end.segment))?;
+        let mut scan = TailScan::start(end, &read_from(&*last, end.offset)?);
+        for number in beyond {
+            scan.scan_later_segment(*number, &self.read_whole(&segment_name(*number))?);
+        }
+        Ok(scan.tail())
     }
 
     fn check_last_segment(&self, last: Option<u64>) -> Result<(), LogError> {
@@ -316,16 +322,6 @@ impl<E: LogEntry> LogRecovery<'_, E> {
                            from the rest, delete the file newest-segment)"
                 .to_owned();
             return Err(self.damaged(&name, length, problem));
-        }
-        Ok(())
-    }
-
-    fn check_first_index(&self, end: LogEnd) -> Result<(), LogError> {
-        let (first, purged) = (self.state.first_index(), self.state.purged);
-        let empty = first == self.state.end_index();
-        if let Some(purged) = purged.filter(|purged| !empty && first != purged.index + 1) {
-            let problem = format!("the first entry is {first}, after purged {}", purged.index);
-            return Err(self.damaged(&segment_name(end.segment), end.offset, problem));
         }
         Ok(())
     }
@@ -357,14 +353,11 @@ impl<E: LogEntry> LogRecovery<'_, E> {
 fn valid_group(bytes: &Bytes, end: LogEnd) -> Option<(GroupHeader, Bytes)> {
     let at = usize::try_from(end.offset).ok()?;
     let header = GroupHeader::decode(bytes.get(at..)?)?;
-    let follows = header.segment == end.segment
-        && header.sequence == end.sequence
-        && header.chain == end.chain;
     let start = at + GROUP_HEADER_BYTES;
     let length = usize::try_from(header.body_bytes).ok()?;
     let stop = start.checked_add(length).filter(|stop| *stop <= bytes.len())?;
     let body = bytes.slice(start..stop);
-    (follows && header.matches_body(&body)).then_some((header, body))
+    (end.is_continued_by(&header) && header.matches_body(&body)).then_some((header, body))
 }
 
 /// Checks that a recovery would read a segment at least as far as this record.

@@ -65,13 +65,14 @@ mod tests {
     #[test]
     fn seal_keeps_a_valid_segment_and_repairs_corrupted_checksums() {
         let owner = LogOwner { cluster_id: 7, member_id: 9 };
-        let mut segment = SegmentHeader { owner, number: 1, first_sequence: 1, chain: 5 }.encode();
+        let header = SegmentHeader { owner, number: 1, first_sequence: 1, chain: 5, salt: 3 };
+        let mut segment = header.encode();
         let mut chain = 5;
         for sequence in 1..=3 {
             let mut group = GroupBuilder::new();
             group.push(RecordKind::Committed, &position_bytes(1, sequence));
             group.push(RecordKind::Vote, &[7; 600]);
-            let (bytes, crc) = group.finish(1, sequence, sequence - 1, chain);
+            let (bytes, crc) = group.finish(1, sequence, sequence - 1, chain, 3);
             segment.extend(bytes);
             chain = crc;
         }

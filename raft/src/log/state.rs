@@ -7,7 +7,7 @@
 //!
 //! Must not know: files.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
@@ -100,9 +100,13 @@ impl<E: LogEntry> LogState<E> {
         last.or(self.purged)
     }
 
-    /// Returns the segment number of the first entry that is on disk.
-    pub(crate) fn first_segment(&self) -> Option<u64> {
-        self.slots.iter().find_map(|slot| slot.location).map(|location| location.segment)
+    /// Returns the index of the last entry that is stored in each segment.
+    pub(crate) fn last_indexes(&self) -> BTreeMap<u64, u64> {
+        let mut last_indexes = BTreeMap::new();
+        for (index, slot) in (self.first_index..).zip(&self.slots) {
+            last_indexes.extend(slot.location.map(|location| (location.segment, index)));
+        }
+        last_indexes
     }
 
     /// Adds an entry that is not written yet.

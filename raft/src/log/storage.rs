@@ -27,7 +27,7 @@ use super::entry::LogEntry;
 use super::error::LogError;
 use super::files::LogFiles;
 use super::format::LogOwner;
-use super::handle::{Log, LogLimits};
+use super::handle::{Log, LogLimits, LogStart};
 use super::state::LogPosition;
 use crate::runtime::blocking::BlockingRunner;
 use crate::types::{
@@ -132,9 +132,10 @@ pub fn open(
     files: Arc<dyn LogFiles>,
     owner: LogOwner,
     limits: LogLimits,
+    start: LogStart,
     drive: Drive,
 ) -> Result<(RaftLog, RunningLog), LogError> {
-    let (log, driver, _torn) = Log::open(files, owner, limits)?;
+    let (log, driver, _torn) = Log::open(files, owner, limits, start)?;
     let latency = Arc::new(SyncLatency::default());
     let blocking = match drive {
         Drive::Thread => BlockingRunner::Threads,

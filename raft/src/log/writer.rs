@@ -4,11 +4,12 @@
 //! every suffix of the segments is self-contained; groups are written in order; a failed sync is
 //! never retried; a segment is released only after the purge record that freed it is synced. After
 //! a crash, data not known to be synced is rewritten, and a torn tail is erased, before anything is
-//! appended.
+//! appended. The writer decides only from the records that it has written, because the log's
+//! in-memory state includes queued records, which a crash loses.
 //!
 //! Must not know: which callers wait for a write, or which thread or task drives the writer.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -18,11 +19,11 @@ use bytes::Bytes;
 use super::entry::LogEntry;
 use super::files::{LogFile, LogFiles, ZEROS};
 use super::format::{
-    ALIGNMENT_BYTES, GroupBuilder, LogOwner, POSITION_BYTES, RECORD_HEADER_BYTES, RecordKind,
-    SegmentHeader, position_bytes, segment_name,
+    ALIGNMENT_BYTES, GroupBuilder, LogEnd, LogOwner, NO_SALT, POSITION_BYTES, RECORD_HEADER_BYTES,
+    RecordKind, SegmentHeader, position_bytes, segment_name,
 };
 use super::newest_segment::NewestSegment;
-use super::recover::{LogEnd, RecoveredLog};
+use super::recover::RecoveredLog;
 use super::state::{LogPosition, RecordLocation};
 
 /// A record that waits to be written.
@@ -96,11 +97,14 @@ pub(crate) struct LogWriter {
     head: Head,
     sequence: u64,
     chain: u32,
+    salt: u32,
     synced_sequence: u64,
     /// The highest synced sequence recorded in a written group.
     recorded_sequence: u64,
     /// Segments before the active one, oldest first.
     older: VecDeque<u64>,
+    /// The index of the last entry that was written to each segment that has entries.
+    last_indexes: BTreeMap<u64, u64>,
     /// The names of standard-size spare files that can be reused as segments.
     spares: Vec<String>,
     next_spare: u64,
@@ -120,7 +124,7 @@ const MARK_BYTES_MAX: usize = 64;
 
 impl LogWriter {
     /// Opens the log for writing at the end found by [`super::recover::recover`], or creates the
-    /// first segment of a new log.
+    /// first segment of a new log. A log that has no salt yet gets `new_salt`.
     ///
     /// *Durability*: all recovered data is durable on return, whatever happened to the previous
     /// process. After a failed sync, the operating system may mark pages as clean that never
@@ -130,6 +134,7 @@ impl LogWriter {
         files: Arc<dyn LogFiles>,
         owner: LogOwner,
         segment_bytes: u64,
+        new_salt: u32,
         recovered: &RecoveredLog<E>,
     ) -> io::Result<Self> {
         let mut spares = Vec::new();
@@ -145,7 +150,7 @@ impl LogWriter {
         let (active, end) = match recovered.end {
             Some(end) => (Active::reopen(&*files, end, recovered)?, end),
             None => {
-                let end = LogEnd { segment: 1, offset: 0, sequence: 1, chain: 0 };
+                let end = LogEnd { segment: 1, offset: 0, sequence: 1, chain: 0, salt: new_salt };
                 (Active::begin(&*files, &mut spares, end, owner, segment_bytes)?, end)
             }
         };
@@ -163,9 +168,11 @@ impl LogWriter {
             head,
             sequence: end.sequence,
             chain: end.chain,
+            salt: if end.salt == NO_SALT { new_salt } else { end.salt },
             synced_sequence: 0,
             recorded_sequence: 0,
             older,
+            last_indexes: state.last_indexes(),
             spares,
             next_spare: 0,
             preallocation: None,
@@ -174,6 +181,9 @@ impl LogWriter {
         // the copy, or those values would be lost when older segments are removed.
         if recovered.end.is_some() && writer.active.offset == ALIGNMENT_BYTES as u64 {
             writer.put_head()?;
+        } else if end.salt == NO_SALT {
+            // Order: the salt is durable before any value is written, so that recovery can use it.
+            writer.put_empty_group()?;
         }
         writer.sync()?;
         Ok(writer)
@@ -227,6 +237,10 @@ impl LogWriter {
         if !self.needs_sync_mark() {
             return Ok(());
         }
+        self.put_empty_group()
+    }
+
+    fn put_empty_group(&mut self) -> io::Result<()> {
         let group = GroupBuilder::new();
         if self.active.offset + group.stride_with(0) > self.active.length_bytes {
             return self.roll(0);
@@ -234,12 +248,11 @@ impl LogWriter {
         self.put_group(group)
     }
 
-    /// Recycles or removes the segments before `first_live` (or before the active segment if
-    /// `None`). The purge that freed them must already be synced.
-    pub(crate) fn recycle(&mut self, first_live: Option<u64>) -> io::Result<()> {
-        let keep_from = first_live.unwrap_or(self.active.number).min(self.active.number);
-        let mut changed = false;
-        while let Some(number) = self.older.front().copied().filter(|number| *number < keep_from) {
+    /// Recycles or removes the leading segments whose entries are all purged, and returns the
+    /// number of the first segment that remains. All written groups must be synced.
+    pub(crate) fn recycle(&mut self) -> io::Result<u64> {
+        assert_eq!(self.synced_sequence + 1, self.sequence, "the purge is not synced");
+        while let Some(number) = self.older.front().copied().filter(|it| self.is_purged(*it)) {
             let name = segment_name(number);
             let is_standard_size = self.files.open(&name)?.length_bytes()? == self.segment_bytes;
             if is_standard_size && self.spares.len() < SPARES_MAX {
@@ -249,13 +262,19 @@ impl LogWriter {
             } else {
                 self.files.remove(&name)?;
             }
-            self.older.pop_front();
-            changed = true;
-        }
-        if changed {
+            // Order: sync before the next segment goes, or a crash could leave a gap between
+            // segments.
             self.files.sync_directory()?;
+            self.older.pop_front();
+            self.last_indexes.remove(&number);
         }
-        Ok(())
+        Ok(self.older.front().copied().unwrap_or(self.active.number))
+    }
+
+    /// Returns whether the written purges cover all entries of a segment.
+    fn is_purged(&self, segment: u64) -> bool {
+        let last = self.last_indexes.get(&segment);
+        self.head.purged.is_some_and(|purged| last.is_none_or(|last| *last <= purged.index))
     }
 
     /// Preallocates a spare segment on the calling thread, if there is none.
@@ -300,7 +319,7 @@ impl LogWriter {
     }
 
     fn push_entry<E: LogEntry>(
-        &self,
+        &mut self,
         group: &mut GroupBuilder,
         entry: &E,
     ) -> (LogPosition, RecordLocation) {
@@ -309,6 +328,7 @@ impl LogWriter {
             payload.extend_from_slice(&position_bytes(position.term, position.index));
             entry.encode(payload);
         });
+        self.last_indexes.insert(self.active.number, position.index);
         let offset = self.active.offset + at;
         (position, RecordLocation { segment: self.active.number, offset, payload_bytes })
     }
@@ -328,7 +348,9 @@ impl LogWriter {
                 group.push(RecordKind::Truncate, &keep.to_le_bytes());
             }
             PendingRecord::Purge(upto) => {
-                self.head.purged = Some(*upto);
+                if self.head.purged.is_none_or(|purged| purged.index < upto.index) {
+                    self.head.purged = Some(*upto);
+                }
                 group.push(RecordKind::Purge, &position_bytes(upto.term, upto.index));
             }
         }
@@ -339,8 +361,8 @@ impl LogWriter {
     }
 
     fn put_group(&mut self, group: GroupBuilder) -> io::Result<()> {
-        let (bytes, crc) =
-            group.finish(self.active.number, self.sequence, self.synced_sequence, self.chain);
+        let Self { sequence, synced_sequence, chain, salt, .. } = *self;
+        let (bytes, crc) = group.finish(self.active.number, sequence, synced_sequence, chain, salt);
         self.active.file.write_at(&bytes, self.active.offset)?;
         self.active.offset += bytes.len() as u64;
         self.sequence += 1;
@@ -361,6 +383,7 @@ impl LogWriter {
             offset: 0,
             sequence: self.sequence,
             chain: self.chain,
+            salt: self.salt,
         };
         let length = self.segment_bytes.max(needed);
         if self.spares.is_empty() {
@@ -456,6 +479,7 @@ impl Active {
             number: end.segment,
             first_sequence: end.sequence,
             chain: end.chain,
+            salt: end.salt,
         };
         file.write_at(&header.encode(), 0)?;
         let length_bytes = file.length_bytes()?;

@@ -74,7 +74,8 @@ pub(crate) fn rollback_message(member: MemberId, missing: RaftLogId) -> String {
     format!(
         "member {member} lacks entry {index} of the raft log, which it had acknowledged: its data \
          directory was rolled back to an older state, or its disk lost synced writes. Remove \
-         the member from the cluster and add it again with an empty data directory"
+         the member from the cluster and add it again with an empty data directory. Keep the old \
+         directory until the member has caught up"
     )
 }
 

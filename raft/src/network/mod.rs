@@ -11,7 +11,6 @@ pub(crate) mod outages;
 mod replication;
 mod send_snapshot;
 
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +23,9 @@ use openraft::errors::{
 };
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use parking_lot::Mutex;
 use proto::peer;
 use store::MemberId;
 
@@ -52,7 +50,6 @@ const SNAPSHOT_RETRIES_S: [u64; 3] = [1, 2, 5];
 /// The factory that creates peer clients for openraft.
 pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
-    pub(crate) addresses: Addresses,
     pub(crate) shared: Arc<NetworkContext>,
 }
 
@@ -64,77 +61,19 @@ pub(crate) struct NetworkContext {
     pub(crate) links: Arc<LeaderLinks>,
     pub(crate) log_floor: LogFloor,
     pub(crate) outages: Outages,
+    pub(crate) space: Arc<crate::space::SpaceLedger>,
     pub(crate) blocking: BlockingRunner,
-}
-
-/// The current URLs of each peer. openraft keeps a leader's clients when a peer's URLs change, so
-/// the clients look the URLs up here.
-#[derive(Clone, Default)]
-pub(crate) struct Addresses(Arc<Mutex<BTreeMap<u64, Vec<String>>>>);
-
-impl Addresses {
-    /// Sets the URLs at which `member` is reached.
-    pub(crate) fn set(&self, member: u64, peer_urls: &[String]) {
-        self.0.lock().insert(member, peer_urls.to_vec());
-    }
-
-    fn get(&self, member: u64) -> Vec<String> {
-        self.0.lock().get(&member).cloned().unwrap_or_default()
-    }
-}
-
-/// A connection to a peer on one lane, which is recreated when the peer's URLs change.
-pub(crate) struct PeerRoute {
-    target: u64,
-    lane: Lane,
-    transport: Arc<dyn Transport>,
-    addresses: Addresses,
-    cached: Mutex<(Vec<String>, Arc<dyn PeerHandler>)>,
-}
-
-impl PeerRoute {
-    fn new(target: u64, lane: Lane, transport: &Arc<dyn Transport>, addresses: &Addresses) -> Self {
-        let peer_urls = addresses.get(target);
-        let peer = connect_peer(target, &peer_urls, lane, transport);
-        Self {
-            target,
-            lane,
-            transport: Arc::clone(transport),
-            addresses: addresses.clone(),
-            cached: Mutex::new((peer_urls, peer)),
-        }
-    }
-
-    pub(crate) fn peer(&self) -> Arc<dyn PeerHandler> {
-        let now = self.addresses.get(self.target);
-        let mut cached = self.cached.lock();
-        if cached.0 != now {
-            let peer = connect_peer(self.target, &now, self.lane, &self.transport);
-            *cached = (now, peer);
-        }
-        Arc::clone(&cached.1)
-    }
-}
-
-fn connect_peer(
-    target: u64,
-    peer_urls: &[String],
-    lane: Lane,
-    transport: &Arc<dyn Transport>,
-) -> Arc<dyn PeerHandler> {
-    let address = PeerAddress { member_id: MemberId(target), peer_urls: peer_urls.to_vec() };
-    transport.peer(&address, lane)
 }
 
 impl Network {
     fn client(&self, target: u64, node: &PeerNode, lane: Lane) -> LaneClient {
-        self.addresses.set(target, &node.peer_urls);
-        let route = |lane| PeerRoute::new(target, lane, &self.transport, &self.addresses);
+        let address =
+            PeerAddress { member_id: MemberId(target), peer_urls: node.peer_urls.clone() };
         LaneClient {
             target,
             lane,
-            route: route(lane),
-            urgent: route(Lane::Heartbeat),
+            peer: self.transport.peer(&address, lane),
+            urgent: self.transport.peer(&address, Lane::Heartbeat),
             shared: Arc::clone(&self.shared),
         }
     }
@@ -156,14 +95,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// The openraft network client for one peer on one lane.
+/// The openraft network client for one peer on one lane. openraft replaces it when the peer's URLs
+/// change.
 pub(crate) struct LaneClient {
     target: u64,
     lane: Lane,
-    pub(crate) route: PeerRoute,
+    pub(crate) peer: Arc<dyn PeerHandler>,
     /// The heartbeat lane. Votes and leadership transfers always use it, even from a client created
     /// for log replication.
-    urgent: PeerRoute,
+    urgent: Arc<dyn PeerHandler>,
     pub(crate) shared: Arc<NetworkContext>,
 }
 
@@ -179,8 +119,7 @@ impl LaneClient {
         let identity = &self.shared.identity;
         if identity.known_mark(target).is_none() {
             let header = Some(identity.header_to(target));
-            let peer = self.urgent.peer();
-            let request = peer.hello(peer::HelloRequest { header, inquiry: None });
+            let request = self.urgent.hello(peer::HelloRequest { header, inquiry: None });
             let response = self
                 .call_with_deadline(Lane::Heartbeat, HELLO_TIMEOUT, RPCTypes::Vote, request)
                 .await?;
@@ -245,6 +184,7 @@ impl LaneClient {
 
     pub(crate) fn record_response(&self, response: &peer::AppendResponse) {
         self.shared.links.record(self.target(), response);
+        self.shared.space.record_follower(self.target, response.budget);
         if let Some(digest) = &response.applied {
             self.shared.digests.record_peer_report(MemberId(self.target), digest);
         }
@@ -254,13 +194,13 @@ impl LaneClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         deadline: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let (term, acknowledged) = (request.vote.leader_id.term, request.prev_log_id);
         let mut message = convert::append_to_message(request);
         message.header = self.header().await?;
         message.applied = self.shared.digests.newest();
-        let peer = self.urgent.peer();
-        let call = peer.heartbeat(message);
+        message.budget = self.shared.space.report_to_followers();
+        let call = self.urgent.heartbeat(message);
         let response = self
             .call_with_deadline(Lane::Heartbeat, deadline, RPCTypes::AppendEntries, call)
             .await?;
@@ -278,15 +218,15 @@ impl LaneClient {
         &self,
         term: u64,
         response: &peer::AppendResponse,
-    ) -> Result<StreamAppendResult<TypeConfig>, PeerError> {
+    ) -> Result<AppendResult<TypeConfig>, PeerError> {
         let result = convert::append_result_from_message(response)?;
         let acknowledged = &self.shared.acknowledged;
         match &result {
             Ok(matched) => acknowledged.note(self.target(), term, *matched),
-            Err(StreamAppendError::Conflict(missing)) => {
+            Err(AppendError::Conflict { log_id: missing, .. }) => {
                 acknowledged.check_missing(self.target(), term, *missing)?;
             }
-            Err(StreamAppendError::HigherVote(_)) => {}
+            Err(AppendError::HigherVote(_)) => {}
         }
         Ok(result)
     }
@@ -308,9 +248,10 @@ pub(crate) fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     match error {
         PeerError::NoResponse(_) => RPCError::Network(NetworkError::new(&error)),
         // openraft waits before it tries an unreachable peer again.
-        PeerError::Unreachable(_) | PeerError::Identity(_) | PeerError::Rejected(_) => {
-            RPCError::Unreachable(Unreachable::new(&error))
-        }
+        PeerError::Unreachable(_)
+        | PeerError::Identity(_)
+        | PeerError::Rejected(_)
+        | PeerError::Damaged(_) => RPCError::Unreachable(Unreachable::new(&error)),
     }
 }
 
@@ -321,10 +262,8 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.send_heartbeat(request, response_timeout(&option))
-            .await
-            .map(AppendEntriesResponse::from)
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        self.send_heartbeat(request, response_timeout(&option)).await
     }
 
     fn stream_append<'s, S>(
@@ -334,7 +273,7 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
     ) -> BoxFuture<
         's,
         Result<
-            RaftBoxStream<'s, Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>>,
+            RaftBoxStream<'s, Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>>,
             RPCError<TypeConfig>,
         >,
     >
@@ -360,8 +299,7 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = self.vote_message(&request).await?;
-        let peer = self.urgent.peer();
-        let call = peer.vote(message);
+        let call = self.urgent.vote(message);
         self.await_vote_response(call, option).await
     }
 
@@ -371,8 +309,7 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let message = self.vote_message(&request).await?;
-        let peer = self.urgent.peer();
-        let call = peer.pre_vote(message);
+        let call = self.urgent.pre_vote(message);
         self.await_vote_response(call, option).await
     }
 
@@ -415,8 +352,7 @@ impl RaftNetworkV2<TypeConfig> for LaneClient {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let mut message = convert::transfer_to_message(&request);
         message.header = self.header().await?;
-        let peer = self.urgent.peer();
-        let call = peer.transfer_leader(message);
+        let call = self.urgent.transfer_leader(message);
         let response = self
             .call_with_deadline(
                 Lane::Heartbeat,

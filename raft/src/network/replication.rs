@@ -5,6 +5,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
@@ -12,7 +13,7 @@ use futures::{Stream, StreamExt as _};
 use openraft::base::BoxStream as RaftBoxStream;
 use openraft::errors::RPCError;
 use openraft::network::RPCTypes;
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use parking_lot::Mutex;
 use proto::peer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -31,7 +32,7 @@ const APPEND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The result of one append, for openraft.
-type AppendStreamItem = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendStreamItem = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 impl LaneClient {
     /// Sends the append requests in `input` and returns the responses in order, up to the first
@@ -40,9 +41,7 @@ impl LaneClient {
         &'s mut self,
         mut input: BoxStream<'static, AppendEntriesRequest<TypeConfig>>,
     ) -> Result<RaftBoxStream<'s, AppendStreamItem>, RPCError<TypeConfig>> {
-        // Order: take the first request before opening the call. openraft applies its backoff for
-        // an unreachable peer while it produces the request, so otherwise a refused connection
-        // would be retried in a tight loop.
+        // The first request names the term, which all requests of a stream share.
         let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
         let term = first.vote.leader_id.term;
         let header = self.header().await?;
@@ -53,8 +52,7 @@ impl LaneClient {
             header,
             Arc::clone(&self.shared.digests),
         );
-        let peer = self.route.peer();
-        let call = peer.append(requests.boxed());
+        let call = self.peer.append(requests.boxed());
         // The peer responds to the call only after it has received the first message, which may be
         // large.
         let responses = self
@@ -105,6 +103,10 @@ impl AppendResponseStream<'_> {
             if let Ok(next) = tokio::time::timeout(POLL_INTERVAL, self.responses.next()).await {
                 return next;
             }
+            // openraft waits for the end of the responses, which a silent peer would never send.
+            if self.window.is_closed.load(Ordering::Acquire) && self.window.is_empty() {
+                return None;
+            }
             // If no response is pending, the log is idle and the timeout does not run.
             waited = if self.window.is_empty() { Duration::ZERO } else { waited + POLL_INTERVAL };
             if waited >= APPEND_RESPONSE_TIMEOUT {
@@ -136,6 +138,8 @@ struct Window {
     messages: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
     sent: Arc<Mutex<VecDeque<(OwnedSemaphorePermit, OwnedSemaphorePermit)>>>,
+    /// Whether openraft has sent its last request on this stream.
+    is_closed: Arc<AtomicBool>,
 }
 
 impl Default for Window {
@@ -144,6 +148,7 @@ impl Default for Window {
             messages: Arc::new(Semaphore::new(limits::APPENDS_IN_FLIGHT_MAX)),
             bytes: Arc::new(Semaphore::new(limits::APPEND_BYTES_IN_FLIGHT_MAX)),
             sent: Arc::default(),
+            is_closed: Arc::default(),
         }
     }
 }
@@ -180,7 +185,10 @@ fn bounded_requests(
         let digests = Arc::clone(&digests);
         async move {
             use prost::Message as _;
-            let request = input.next().await?;
+            let Some(request) = input.next().await else {
+                window.is_closed.store(true, Ordering::Release);
+                return None;
+            };
             let mut message = convert::append_to_message(request);
             message.sequence = sequence + 1;
             message.header = header;

@@ -6,17 +6,17 @@
 //! Must not know: connections, identities.
 
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use proto::peer;
+use proto::{log, peer};
 
 use crate::errors::PeerError;
 use crate::limits;
 use crate::types::membership::{decode_membership, encode_membership};
 use crate::types::{
-    RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, Vote, entry_from_message,
-    entry_to_message, log_id, vote,
+    Entry, Payload, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    entry_from_message, entry_to_message, log_id, vote,
 };
 
 /// Returns the error for a peer message with a missing or invalid field.
@@ -72,10 +72,24 @@ pub(crate) fn append_to_message(request: AppendEntriesRequest<TypeConfig>) -> pe
         sequence: 0,
         vote: Some(vote_to_message(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_message),
-        entries: request.entries.iter().map(entry_to_message).collect(),
+        entries: request.entries.iter().map(entry_to_wire).collect(),
         leader_commit: request.leader_commit.as_ref().map(log_id_to_message),
         applied: None,
+        budget: None,
     }
+}
+
+/// Converts an entry for an append. The log keeps the older form of a membership with marks, so
+/// that release 0.3.0 reports a newer version for that data directory, and not damage.
+fn entry_to_wire(entry: &Entry) -> log::Entry {
+    let mut message = entry_to_message(entry);
+    if let Payload::Membership(membership) = &entry.payload
+        && membership.nodes().any(|(_, node)| node.data_mark.is_some())
+    {
+        message.payload =
+            Some(log::entry::Payload::MarkedMembership(encode_membership(membership)));
+    }
+    message
 }
 
 pub(crate) fn append_from_message(
@@ -100,28 +114,32 @@ pub(crate) fn append_from_message(
 
 pub(crate) fn append_result_to_message(
     sequence: u64,
-    result: &StreamAppendResult<TypeConfig>,
+    result: &AppendResult<TypeConfig>,
 ) -> peer::AppendResponse {
     use peer::append_response::Result as Message;
     let result = match result {
         Ok(matched) => Message::Matched(peer::AppendMatched {
             last_log_id: matched.as_ref().map(log_id_to_message),
         }),
-        Err(StreamAppendError::Conflict(at)) => Message::Conflict(log_id_to_message(at)),
-        Err(StreamAppendError::HigherVote(vote)) => Message::HigherVote(vote_to_message(vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
+            Message::Conflict(log_id_to_message(log_id))
+        }
+        Err(AppendError::HigherVote(vote)) => Message::HigherVote(vote_to_message(vote)),
     };
     peer::AppendResponse { sequence, result: Some(result), ..Default::default() }
 }
 
 pub(crate) fn append_result_from_message(
     message: &peer::AppendResponse,
-) -> Result<StreamAppendResult<TypeConfig>, PeerError> {
+) -> Result<AppendResult<TypeConfig>, PeerError> {
     use peer::append_response::Result as Message;
     match message.result.as_ref().ok_or_else(|| malformed("no append result"))? {
         Message::Matched(matched) => Ok(Ok(optional_log_id(matched.last_log_id.as_ref())?)),
-        Message::Conflict(at) => Ok(Err(StreamAppendError::Conflict(log_id_from_message(at)?))),
+        Message::Conflict(at) => {
+            Ok(Err(AppendError::Conflict { log_id: log_id_from_message(at)?, hint: None }))
+        }
         Message::HigherVote(vote) => {
-            Ok(Err(StreamAppendError::HigherVote(vote_from_message(Some(vote))?)))
+            Ok(Err(AppendError::HigherVote(vote_from_message(Some(vote))?)))
         }
     }
 }
@@ -131,16 +149,23 @@ pub(crate) fn vote_request_to_message(request: &VoteRequest<TypeConfig>) -> peer
         header: None,
         vote: Some(vote_to_message(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_message),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// Converts a request for the vote of a member whose own vote is `own`.
+///
+/// A transfer overrides only the lease of the leader that requested it. The message need not name
+/// that leader, because a term has one leader, and its successor campaigns in the next term.
 pub(crate) fn vote_request_from_message(
     message: &peer::VoteRequest,
+    own: Vote,
 ) -> Result<VoteRequest<TypeConfig>, PeerError> {
     let vote = vote_from_message(message.vote.as_ref())?;
     let mut request = VoteRequest::new(vote, optional_log_id(message.last_log_id.as_ref())?);
-    request.leadership_transfer = message.leadership_transfer;
+    let succeeds_own_leader = own.committed && own.leader_id.term + 1 == vote.leader_id.term;
+    request.leadership_transfer_from =
+        (message.leadership_transfer && succeeds_own_leader).then_some(own);
     Ok(request)
 }
 
@@ -250,7 +275,7 @@ pub(crate) fn snapshot_meta(begin: &peer::SnapshotBegin) -> Result<SnapshotMeta,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proto::log;
+    use crate::types::{Membership, PeerNode};
 
     fn append(prev: Option<peer::LogId>, indexes: &[u64]) -> peer::AppendRequest {
         let payload = Some(log::entry::Payload::Blank(log::Blank {}));
@@ -268,6 +293,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_membership_with_marks_is_sent_in_a_form_that_release_0_3_rejects() {
+        for data_mark in [None, Some([7; 16])] {
+            let nodes = std::collections::BTreeMap::from([(
+                1,
+                PeerNode { data_mark, ..PeerNode::default() },
+            )]);
+            let membership = Membership::new(vec![[1].into()], nodes).expect("valid");
+            let payload = Some(log::entry::Payload::Membership(encode_membership(&membership)));
+            let stored = log::Entry { term: 1, index: 1, payload };
+            let sent = entry_to_wire(&entry_from_message(stored.clone()).expect("valid"));
+            assert_eq!(sent == stored, data_mark.is_none());
+            assert_eq!(entry_to_message(&entry_from_message(sent).expect("valid")), stored);
+        }
+    }
+
+    #[test]
     fn terms_and_indexes_that_could_overflow_are_rejected() {
         let last = peer::LogId { term: 1, index: u64::MAX };
         assert!(rejection_message(append(Some(last), &[])).contains("out of range"));
@@ -277,13 +318,26 @@ mod tests {
         assert!(rejection_message(commit).contains("out of range"));
         let vote = peer::Vote { term: u64::MAX, voted_for: 2, committed: false };
         let vote_request = peer::VoteRequest { vote: Some(vote), ..Default::default() };
-        assert!(vote_request_from_message(&vote_request).is_err());
+        assert!(vote_request_from_message(&vote_request, super::vote(1, 2, true)).is_err());
         let begin = peer::SnapshotBegin {
             membership: Some(peer::SnapshotMembership::default()),
             last_log_id: Some(last),
             ..Default::default()
         };
         assert!(snapshot_meta(&begin).is_err());
+    }
+
+    #[test]
+    fn transfer_overrides_only_the_lease_of_the_leader_that_requested_it() {
+        let overrides = |leadership_transfer, own| {
+            let vote = Some(peer::Vote { term: 5, voted_for: 2, committed: false });
+            let message = peer::VoteRequest { vote, leadership_transfer, ..Default::default() };
+            vote_request_from_message(&message, own).expect("valid").leadership_transfer_from
+        };
+        assert_eq!(overrides(true, vote(4, 1, true)), Some(vote(4, 1, true)));
+        assert_eq!(overrides(false, vote(4, 1, true)), None);
+        assert_eq!(overrides(true, vote(3, 1, true)), None);
+        assert_eq!(overrides(true, vote(5, 3, true)), None);
     }
 
     #[test]

@@ -2,11 +2,13 @@
 //! reassembles them.
 //!
 //! Invariants: only a few chunks are in memory at a time; the announced metadata is read from the
-//! finished checkpoint; a snapshot is installed only after every file matches its announcement.
+//! finished checkpoint; a snapshot is installed only after every file matches its announcement and
+//! every row has been verified.
 //! Must not know: connections, openraft's core.
 
 pub(crate) mod receiving;
 pub(crate) mod state_copies;
+mod verify;
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,6 +26,7 @@ use crate::runtime::blocking::{BackgroundDrop, BlockingRunner};
 use crate::types::{SnapshotMeta, Vote};
 use receiving::{SnapshotReceiver, Turn, abandoned_error};
 use state_copies::StateCopy;
+use verify::verify_received;
 
 /// A snapshot that is about to be sent.
 pub(crate) struct OutgoingSnapshot {
@@ -75,6 +78,22 @@ impl OutgoingSnapshot {
     }
 }
 
+/// Returns an offer that only queries whether the peer has space for a snapshot of this size.
+pub(crate) fn offer_of_size(
+    size_bytes: u64,
+    vote: Vote,
+    header: peer::PeerHeader,
+) -> BoxStream<'static, peer::SnapshotChunk> {
+    let offer = peer::SnapshotBegin {
+        header: Some(header),
+        vote: Some(convert::vote_to_message(&vote)),
+        files: vec![peer::SnapshotFile { size_bytes, ..Default::default() }],
+        is_offer: true,
+        ..Default::default()
+    };
+    stream::iter([part(Part::Begin(offer))]).boxed()
+}
+
 /// Returns the offset at which to resume each incomplete file. An empty file counts as missing,
 /// because a length of 0 does not show whether the peer has it.
 fn resume_positions(files: &[CheckpointFile], held_bytes: &[u64]) -> VecDeque<TransferPosition> {
@@ -120,6 +139,7 @@ async fn next_piece(
         Ok(_) => return Some((Err(()), VecDeque::new())),
         Err(error) => {
             tracing::error!(%error, file = file.name, "reading a checkpoint failed");
+            copy.request_verification();
             return Some((Err(()), VecDeque::new()));
         }
     };
@@ -136,7 +156,7 @@ async fn next_piece(
     Some((Ok(part(Part::Data(piece))), missing))
 }
 
-/// The metadata and files of a received snapshot that is not yet installed.
+/// The metadata and files of a received snapshot that is verified, but not yet installed.
 pub(crate) struct ReceivedSnapshot {
     pub(crate) vote: Vote,
     pub(crate) meta: SnapshotMeta,
@@ -152,10 +172,10 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    /// Receives the missing parts of the files that `begin` announces.
+    /// Receives the missing parts of the files that `begin` announces, and verifies them.
     ///
     /// *Errors* and *Cancellation*: the transfer must be retried, and the data received so far is
-    /// kept for the retry.
+    /// kept for the retry, unless its verification has begun.
     pub(crate) async fn receive(
         &self,
         turn: &Turn<'_>,
@@ -188,9 +208,13 @@ impl Receiver {
                 Part::End(_) => return Err(convert::malformed("a snapshot with the wrong length")),
             }
         }
-        let (sink, files) = self.receiving.finish(attempt)?;
-        let sink = BackgroundDrop::new(sink, self.blocking);
-        Ok(ReceivedSnapshot { vote, meta, files, sink })
+        let (mut sink, files) = self.receiving.finish(attempt)?;
+        let blocking = self.blocking;
+        self.run(move || {
+            verify_received(&mut *sink, &files, &meta)?;
+            Ok(ReceivedSnapshot { vote, meta, files, sink: BackgroundDrop::new(sink, blocking) })
+        })
+        .await
     }
 
     async fn run<T: Send + 'static>(

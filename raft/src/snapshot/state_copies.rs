@@ -3,17 +3,18 @@
 //! Invariants: the newest checkpoint is kept while a transfer may still use it, so that an
 //! interrupted transfer can resume; the log after a checkpoint is kept as long as the checkpoint
 //! (up to a byte limit, see `retention`); files are created and removed on threads that may block.
+//! A checkpoint that is found to be damaged is not sent again, and the member records the damage.
 //! Must not know: which peer receives a checkpoint, or how it is transferred.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use store::engine::Checkpoint;
-use store::{AppliedState, Reader};
+use store::{AppliedState, Reader, StorageError};
 use tokio::time::Instant;
 
 use crate::limits;
@@ -41,6 +42,10 @@ pub(crate) struct StateCopy {
     pub(crate) meta: SnapshotMeta,
     files: BackgroundDrop<Box<dyn Checkpoint>>,
     read: Mutex<Instant>,
+    /// Whether the checkpoint must pass a verification before it is sent.
+    needs_verification: AtomicBool,
+    /// The damage that a verification has found. The lock is held during a verification.
+    damage: Mutex<Option<String>>,
     pub(crate) blocking: BlockingRunner,
     _log_is_kept: UnderWay,
 }
@@ -66,6 +71,11 @@ impl StateCopies {
     /// Returns the log position and membership of the cached checkpoint, if there is one.
     pub(crate) fn cached_meta(&self) -> Option<SnapshotMeta> {
         self.0.kept.lock().as_ref().map(|copy| copy.meta.clone())
+    }
+
+    /// Returns the approximate size of a new checkpoint.
+    pub(crate) fn estimate_bytes(&self) -> u64 {
+        self.0.reader.file_bytes()
     }
 
     /// Returns a checkpoint that covers at least `position`, reusing the cached checkpoint if
@@ -96,7 +106,11 @@ impl StateCopies {
         let reader = self.0.reader.clone();
         let created = self.0.blocking.run(move || reader.checkpoint(&directory)).await?;
         let (files, applied) = created.map_err(io::Error::other)?;
+        // A member of an earlier release replaces its state before it verifies a snapshot.
+        let version = self.0.reader.state_machine_version();
         Ok(StateCopy {
+            needs_verification: AtomicBool::new(version < store::limits::IDENTITY_VERSION),
+            damage: Mutex::default(),
             meta: meta_of(applied)?,
             files: BackgroundDrop::new(files, self.0.blocking),
             read: Mutex::new(Instant::now()),
@@ -105,7 +119,20 @@ impl StateCopies {
         })
     }
 
-    /// Releases the cached checkpoint after a peer has received it.
+    /// Verifies a checkpoint if that was requested, as a member that receives it would. The
+    /// checkpoint shares its files with the state, so its damage is recorded as the member's.
+    ///
+    /// *Errors*: the checkpoint is damaged, or could not be verified. *Cancellation*: the
+    /// verification finishes, and records its result.
+    pub(crate) async fn verify_if_requested(&self, copy: &Arc<StateCopy>) -> io::Result<()> {
+        if !copy.needs_verification.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let (copy, reader) = (Arc::clone(copy), self.0.reader.clone());
+        self.0.blocking.run(move || copy.verify(&reader)).await?.map_err(io::Error::other)
+    }
+
+    /// Releases the cached checkpoint after a peer has received or declined it.
     pub(crate) fn release(&self, arrived: &Arc<StateCopy>) {
         let kept = self.0.kept.lock().take_if(|kept| Arc::ptr_eq(kept, arrived));
         drop(kept);
@@ -122,7 +149,7 @@ impl StateCopies {
     }
 }
 
-fn meta_of(applied: AppliedState) -> io::Result<SnapshotMeta> {
+pub(super) fn meta_of(applied: AppliedState) -> io::Result<SnapshotMeta> {
     let stored =
         applied.membership.ok_or_else(|| io::Error::other("the state has no membership"))?;
     let membership = decode_membership(&stored.bytes)
@@ -137,6 +164,33 @@ impl StateCopy {
     /// Returns the checkpoint's files.
     pub(crate) fn files(&self) -> &dyn Checkpoint {
         &**self.files
+    }
+
+    /// Keeps the checkpoint from being sent again until it has passed a verification.
+    pub(crate) fn request_verification(&self) {
+        self.needs_verification.store(true, Ordering::Relaxed);
+    }
+
+    fn verify(&self, reader: &Reader) -> Result<(), StorageError> {
+        let mut damage = self.damage.lock();
+        if let Some(problem) = &*damage {
+            return Err(StorageError::Damaged(problem.clone()));
+        }
+        // The transfer to another peer may have verified the checkpoint in the meantime.
+        if !self.needs_verification.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let verified = self.files().open().and_then(store::verify_state).map(drop);
+        self.touch();
+        match &verified {
+            Ok(()) => self.needs_verification.store(false, Ordering::Relaxed),
+            Err(StorageError::Damaged(problem)) => {
+                reader.record_damage(problem.clone());
+                *damage = Some(problem.clone());
+            }
+            Err(_) => {}
+        }
+        verified
     }
 
     /// Records that the checkpoint was just read.

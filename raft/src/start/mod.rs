@@ -14,8 +14,9 @@ mod vote_check;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use futures::future::join_all;
+use futures::future::{FutureExt as _, join_all};
 use openraft::SnapshotPolicy;
+use openraft::async_runtime::WatchReceiver as _;
 use proto::peer;
 use store::{MemberId, Reader, Store, StoreOptions};
 use tokio::sync::watch;
@@ -28,20 +29,20 @@ use crate::apply::{Applier, ApplyCounters};
 use crate::config::{Bootstrap, MemberConfig};
 use crate::consensus::election::transfer::Transfers;
 use crate::consensus::election::{handover, leader_probe, raft_clock};
-use crate::consensus::membership::pending_voters;
 use crate::consensus::membership::removal::{self, Removal};
+use crate::consensus::membership::{marks, pending_voters};
 use crate::consensus::read_index::ReadIndex;
-use crate::consensus::{Consensus, Core, forward, retention};
+use crate::consensus::{Consensus, Core, forward, retention, superseded};
 use crate::errors::StartError;
-use crate::identity::local::{KnownPeers, LocalIdentity};
+use crate::identity::local::{KnownPeers, LocalIdentity, check_not_superseded};
 use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
 use crate::leadership::links::LeaderLinks;
 use crate::leadership::{self, Contact, Leadership};
-use crate::log::{self, Drive, LogLimits, LogOwner, RaftLog, RunningLog};
+use crate::log::{self, Drive, LogOwner, RaftLog, RunningLog};
 use crate::network::acknowledgements::Acknowledgements;
 use crate::network::log_floor::LogFloor;
 use crate::network::outages::Outages;
-use crate::network::{Addresses, Network, NetworkContext};
+use crate::network::{Network, NetworkContext};
 use crate::parts::{ConsensusParts, RuntimeChoice};
 use crate::peer::{Lane, PeerAddress};
 use crate::propose::admission::Admission;
@@ -73,7 +74,8 @@ impl Consensus {
             RuntimeChoice::Caller { .. } => None,
         };
         let seed = config.seed;
-        let starting = Runtime::scope(seed, start_in_scope(config, parts));
+        // Without the box, the futures of callers exceed the compiler's limit on nested types.
+        let starting = Runtime::scope(seed, start_in_scope(config, parts)).boxed();
         let started = match &thread {
             Some(thread) => {
                 let started = thread.handle().spawn(starting).await;
@@ -124,8 +126,7 @@ async fn start_on(
 ) -> Result<(Consensus, Reader), StartError> {
     let blocking = state.blocking;
     let applied = state.reader.applied();
-    let (log, running_log) =
-        open_log(&identity, &parts, config.log_limits, applied, blocking).await?;
+    let (log, running_log) = open_log(&identity, &parts, &config, applied, blocking).await?;
     let guard = ForceGuard {
         config: &config,
         parts: &parts,
@@ -140,9 +141,8 @@ async fn start_on(
         check_vote(&log, identity.member_id(), applied).await?;
     }
     guard.record_start()?;
-    let (addresses, links) = (Addresses::default(), Arc::default());
+    let links = Arc::default();
     let network = Network {
-        addresses: addresses.clone(),
         transport: Arc::clone(&parts.transport),
         shared: Arc::new(NetworkContext {
             identity: Arc::clone(&identity),
@@ -151,6 +151,7 @@ async fn start_on(
             links: Arc::clone(&links),
             log_floor: state.log_floor.clone(),
             outages: Outages::default(),
+            space: Arc::clone(&state.space),
             blocking,
         }),
     };
@@ -165,10 +166,21 @@ async fn start_on(
         }
         false => StartError::Consensus(error.to_string()),
     })?;
+    follow_membership(&identity, &raft);
     bootstrap_cluster(&config, &raft).await?;
     let reader = state.reader.clone();
-    let core = assemble(config, parts, identity, state, raft, running_log, (addresses, links));
+    let core = assemble(config, parts, identity, state, raft, running_log, links);
     Ok((Consensus { core }, reader))
+}
+
+/// Lets the identity checks see the marks in the newest membership, committed or not.
+fn follow_membership(identity: &LocalIdentity, raft: &Raft) {
+    // These metrics have their own lock, so a check can run while its caller borrows the others.
+    let metrics = raft.server_metrics();
+    identity.set_recorded_marks(Box::new(move |member| {
+        let stored = Arc::clone(&metrics.borrow_watched().membership_config);
+        stored.get_node(&member.0)?.data_mark.map(DataMark)
+    }));
 }
 
 /// The opened state and the components that use it.
@@ -180,6 +192,7 @@ struct OpenState {
     waiters: Waiters,
     digests: Arc<Digests>,
     counters: Arc<ApplyCounters>,
+    space: Arc<crate::space::SpaceLedger>,
     snapshots_under_way: SnapshotsUnderWay,
     copies: StateCopies,
     log_floor: LogFloor,
@@ -224,6 +237,7 @@ async fn open_state(
         flusher,
         waiters,
         digests,
+        space: Arc::new(crate::space::SpaceLedger::new(Arc::clone(&counters))),
         counters,
         snapshots_under_way: under_way,
         copies,
@@ -236,7 +250,7 @@ async fn open_state(
 async fn open_log(
     identity: &LocalIdentity,
     parts: &ConsensusParts,
-    limits: LogLimits,
+    config: &MemberConfig,
     applied: store::LogId,
     blocking: BlockingRunner,
 ) -> Result<(RaftLog, RunningLog), StartError> {
@@ -249,7 +263,11 @@ async fn open_log(
         RuntimeChoice::Dedicated => Drive::Thread,
         RuntimeChoice::Caller { sync_takes } => Drive::Caller { sync_takes: sync_takes.clone() },
     };
-    let opened = blocking.run(move || log::open(files, owner, limits, drive)).await?;
+    let limits = config.log_limits;
+    let position = |index| log::LogPosition { term: applied.term, index };
+    let start =
+        log::LogStart { seed: config.seed, applied: applied.index.checked_sub(1).map(position) };
+    let opened = blocking.run(move || log::open(files, owner, limits, start, drive)).await?;
     let (log, running) = opened.map_err(|error| match error {
         log::LogError::Damaged { .. } => StartError::LogDamaged(error.to_string()),
         _ => StartError::Log(error.to_string()),
@@ -269,6 +287,7 @@ fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
         // `raft_clock` drives heartbeats and elections. openraft therefore uses these three values
         // only as the heartbeat response timeout, the vote response timeout and the leader lease.
         enable_tick: false,
+        enable_elect: false,
         heartbeat_interval: timing.heartbeat_timeout_ms(),
         election_timeout_min: timing.vote_timeout_ms(),
         election_timeout_max: lease,
@@ -284,7 +303,7 @@ fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
         max_payload_entries: limits::APPEND_ENTRIES_MAX,
         // Retry quickly at first, then once per heartbeat interval, so that a recovered peer is
         // found quickly.
-        backoff: format!("10ms 20ms ...{}ms", timing.heartbeat_ms.max(20)),
+        backoff: Some(format!("10ms 20ms ...{}ms", timing.heartbeat_ms.max(20))),
         ..openraft::Config::default()
     };
     core.validate().map_err(|error| StartError::Config(error.to_string()))
@@ -321,7 +340,7 @@ fn assemble(
     state: OpenState,
     raft: Raft,
     log: RunningLog,
-    (addresses, links): (Addresses, Arc<LeaderLinks>),
+    links: Arc<LeaderLinks>,
 ) -> Arc<Core> {
     let (admission, log) = (Admission::default(), Arc::new(log));
     let batcher = Batcher::new(
@@ -361,7 +380,6 @@ fn assemble(
         log_floor: state.log_floor,
         receiving: Arc::new(SnapshotReceiver::new(raft.metrics())),
         changing: tokio::sync::Mutex::new(()),
-        addresses,
         removal: Removal::default(),
         blocking: state.blocking,
         runtime: tokio::runtime::Handle::current(),
@@ -369,6 +387,7 @@ fn assemble(
         log_disk_hangs: AtomicBool::new(false),
         is_unfit: AtomicBool::new(false),
         is_disk_low: AtomicBool::new(false),
+        space: state.space,
         rival_lags: tokio::sync::Notify::new(),
         campaigned_at: parking_lot::Mutex::new(None),
         transfers: Transfers::default(),
@@ -394,8 +413,11 @@ fn start_tasks(core: &Arc<Core>) {
     tokio::spawn(core.read_index.clone().run(Arc::clone(core)));
     tokio::spawn(forward::run(Arc::clone(core)));
     tokio::spawn(retention::run(Arc::clone(core)));
+    tokio::spawn(crate::consensus::disk_space::run(Arc::clone(core)));
     tokio::spawn(removal::watch_for_removal(Arc::clone(core)));
     tokio::spawn(pending_voters::promote_pending_voters(Arc::clone(core)));
+    tokio::spawn(marks::run(Arc::clone(core)));
+    tokio::spawn(superseded::notify_silent_members(Arc::clone(core)));
 }
 
 /// Reads the identity of the data directory, or creates one after querying the peers.
@@ -403,6 +425,7 @@ async fn establish_identity(
     config: &MemberConfig,
     parts: &ConsensusParts,
 ) -> Result<LocalIdentity, StartError> {
+    check_not_superseded(&*parts.log_files)?;
     let known = KnownPeers::load(&parts.log_files)?;
     if let Some(bytes) = parts.log_files.read_file(IDENTITY_FILE)? {
         let identity =

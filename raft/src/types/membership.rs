@@ -37,6 +37,10 @@ struct StoredNode {
     /// earlier releases drop this field.
     #[prost(bool, tag = "3")]
     added_as_voter: bool,
+    /// The mark of the member's data directory; empty until it is recorded. Requires
+    /// [`store::limits::IDENTITY_VERSION`], because earlier releases drop this field.
+    #[prost(bytes = "vec", tag = "4")]
+    data_mark: Vec<u8>,
 }
 
 /// The first state machine version in which a membership may contain pending voters.
@@ -75,6 +79,7 @@ pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
                 id: *id,
                 peer_urls: node.peer_urls.clone(),
                 added_as_voter: node.added_as_voter,
+                data_mark: node.data_mark.map(Vec::from).unwrap_or_default(),
             })
             .collect(),
     };
@@ -88,10 +93,14 @@ pub(crate) fn decode_membership(bytes: &Bytes) -> Option<Membership> {
         .nodes
         .into_iter()
         .map(|node| {
-            let StoredNode { id, peer_urls, added_as_voter } = node;
-            (id, PeerNode { peer_urls, added_as_voter })
+            let StoredNode { id, peer_urls, added_as_voter, data_mark } = node;
+            let data_mark = match data_mark.is_empty() {
+                true => None,
+                false => Some(data_mark.try_into().ok()?),
+            };
+            Some((id, PeerNode { peer_urls, added_as_voter, data_mark }))
         })
-        .collect();
+        .collect::<Option<_>>()?;
     let configs: Vec<BTreeSet<u64>> =
         message.configs.into_iter().map(|config| config.voter_ids.into_iter().collect()).collect();
     Membership::new(configs, nodes).ok()
@@ -102,7 +111,7 @@ mod tests {
     use super::*;
 
     fn node(url: &str) -> PeerNode {
-        PeerNode { peer_urls: vec![url.to_owned()], added_as_voter: false }
+        PeerNode { peer_urls: vec![url.to_owned()], ..PeerNode::default() }
     }
 
     #[test]
@@ -114,6 +123,20 @@ mod tests {
             b"\x0a\x03\x0a\x01\x01\x12\x0c\x08\x01\x12\x08http://a\x12\x0c\x08\x02\x12\x08http://b";
         assert_eq!(&bytes[..], golden);
         assert_eq!(decode_membership(&bytes), Some(membership));
+    }
+
+    #[test]
+    fn encoding_of_a_data_mark_is_stable() {
+        let marked = PeerNode { data_mark: Some(*b"0123456789abcdef"), ..node("http://a") };
+        let nodes = BTreeMap::from([(1, marked)]);
+        let membership = Membership::new(vec![BTreeSet::from([1])], nodes).expect("valid");
+        let bytes = encode_membership(&membership);
+        let golden =
+            b"\x0a\x03\x0a\x01\x01\x12\x1e\x08\x01\x12\x08http://a\x22\x100123456789abcdef";
+        assert_eq!(&bytes[..], golden);
+        assert_eq!(decode_membership(&bytes), Some(membership));
+        let short_mark = Bytes::from_static(b"\x0a\x03\x0a\x01\x01\x12\x05\x08\x01\x22\x010");
+        assert_eq!(decode_membership(&short_mark), None);
     }
 
     #[test]

@@ -39,6 +39,8 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = leader_id_std::LeaderId<u64, u64>;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<u64, PeerNode>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = Runtime;
@@ -63,15 +65,15 @@ pub type Vote = openraft::Vote<leader_id_std::LeaderId<u64, u64>>;
 /// An entry of the log.
 pub type Entry = openraft::Entry<CommittedLeaderId, Payload>;
 /// The payload of an entry.
-pub type Payload = openraft::EntryPayload<EncodedBatch, u64, PeerNode>;
+pub type Payload = openraft::EntryPayload<EncodedBatch, Membership>;
 /// The members of the cluster.
 pub type Membership = openraft::Membership<u64, PeerNode>;
 /// The members of the cluster, and the entry that set them.
-pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, u64, PeerNode>;
+pub type StoredMembership = openraft::StoredMembership<CommittedLeaderId, Membership>;
 /// The metrics that the openraft core publishes.
 pub type CoreMetrics = openraft::RaftMetrics<TypeConfig>;
 /// The metadata of a snapshot: its last log ID and its membership.
-pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, u64, PeerNode>;
+pub type SnapshotMeta = openraft::SnapshotMeta<CommittedLeaderId, Membership>;
 
 /// The data that a membership stores for each member, apart from whether the member votes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -82,6 +84,9 @@ pub struct PeerNode {
     /// caught up. The flag then stays set, because openraft cannot change it together with the
     /// voter set.
     pub added_as_voter: bool,
+    /// The mark of the member's data directory, once the leader has recorded it. No other directory
+    /// can then act as this member.
+    pub data_mark: Option<[u8; 16]>,
 }
 
 /// An encoded batch of commands, as carried by one log entry.
@@ -228,7 +233,9 @@ pub fn entry_from_message(message: log::Entry) -> Option<Entry> {
     let payload = match message.payload? {
         Message::Blank(_) => Payload::Blank,
         Message::Batch(bytes) => Payload::Normal(EncodedBatch::from_bytes(bytes)),
-        Message::Membership(bytes) => Payload::Membership(decode_membership(&bytes)?),
+        Message::Membership(bytes) | Message::MarkedMembership(bytes) => {
+            Payload::Membership(decode_membership(&bytes)?)
+        }
     };
     Some(Entry::new(log_id(message.term, message.index), payload))
 }

@@ -1,8 +1,14 @@
 //! Tests when `--force-new-cluster` takes effect and when it is ignored.
 
-use engram_raft::log::LogFiles as _;
+use std::time::Duration;
 
-use crate::cluster::TestCluster;
+use engram_raft::MemberChange;
+use engram_raft::log::LogFiles as _;
+use futures::FutureExt as _;
+
+use crate::cluster::{TestCluster, sleep_virtual};
+
+const A_WHILE: Duration = Duration::from_secs(10);
 
 async fn kill_all(cluster: &mut TestCluster) {
     for number in cluster.running().collect::<Vec<_>>() {
@@ -14,7 +20,7 @@ async fn kill_all(cluster: &mut TestCluster) {
 async fn size_after_start_with_flag(cluster: &mut TestCluster) -> usize {
     cluster.nodes[0].config.force_new_cluster = true;
     cluster.start(0).await.expect("it starts");
-    crate::cluster::sleep_virtual(std::time::Duration::from_secs(10)).await;
+    sleep_virtual(A_WHILE).await;
     cluster.consensus(0).members().len()
 }
 
@@ -60,4 +66,46 @@ async fn force_new_cluster_applies_to_a_data_copy_at_another_address() {
     let mut cluster = before_an_upgrade().await;
     cluster.nodes[0].config.initial_cluster[0].peer_urls = vec!["http://copy:2380".to_owned()];
     assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
+}
+
+/// Returns a cluster that continues without its first member, which is stopped and cut off.
+async fn without_the_first_member() -> TestCluster {
+    let mut cluster = TestCluster::settled(3).await;
+    cluster.kill(0).await;
+    cluster.isolate(0);
+    sleep_virtual(A_WHILE).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn removed_member_that_forces_a_new_cluster_cannot_remove_the_others() {
+    let mut cluster = without_the_first_member().await;
+    let remove = MemberChange::Remove { id: cluster.nodes[0].id };
+    cluster.consensus(cluster.leader().await).change_members(remove).await.expect("removed");
+    assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
+    cluster.network.restore_all_links();
+    cluster.network.cut(cluster.nodes[1].id, cluster.nodes[2].id);
+    sleep_virtual(A_WHILE).await;
+    for number in [1, 2] {
+        assert_eq!(cluster.consensus(number).removed().now_or_never(), None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn former_majority_that_still_runs_does_not_overwrite_a_forced_cluster() {
+    let mut cluster = without_the_first_member().await;
+    for _ in 0..5 {
+        cluster.put(1, "key", "former").await.expect("accepted");
+        sleep_virtual(A_WHILE).await;
+        cluster.consensus(cluster.leader().await).transfer_leader(None).await.expect("moved");
+    }
+    assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
+    cluster.put(0, "key", "forced").await.expect("accepted");
+    let term = cluster.consensus(0).term();
+    assert!(term < cluster.consensus(1).term());
+    cluster.network.restore_all_links();
+    sleep_virtual(A_WHILE).await;
+    assert_eq!(cluster.consensus(0).term(), term);
+    assert_eq!(cluster.get(0, "key").await.as_deref(), Some("forced"));
+    assert!([1, 2].iter().any(|old| cluster.consensus(*old).removed().now_or_never().is_some()));
 }

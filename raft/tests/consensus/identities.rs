@@ -8,7 +8,7 @@ use engram_raft::StartError;
 use engram_raft::log::MemoryLogFiles;
 use store::engine::MemoryEngines;
 
-fn wipe(cluster: &mut TestCluster, number: usize) {
+pub(crate) fn wipe(cluster: &mut TestCluster, number: usize) {
     cluster.nodes[number].engines = MemoryEngines::new();
     cluster.nodes[number].files = MemoryLogFiles::new();
 }
@@ -47,6 +47,7 @@ async fn wiped_member_started_in_isolation_cannot_rejoin_or_vote() {
     assert!(cluster.consensus(leader).leadership().is_leader);
     assert_eq!(cluster.consensus(wiped).leadership().leader, None);
     assert_eq!(cluster.reader(wiped).revision().0, 1);
+    assert!(cluster.consensus(wiped).data_loss().is_some(), "it stops once it is reached");
     cluster.put(leader, "key", "again").await.expect("two of three still agree");
 }
 

@@ -1,12 +1,17 @@
 //! Tests of in-process clusters with one, three or five members on an in-memory network.
 
+mod cancelled_callers;
 mod cluster;
+mod damaged_snapshots;
 mod delayed_appends;
 mod disk_rollback;
 mod failover;
 mod force_once;
+mod held_streams;
 mod high_latency;
 mod identities;
+mod late_responses;
+mod lost_disks;
 mod membership;
 mod partitions;
 mod pending_voters;

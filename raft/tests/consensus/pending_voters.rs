@@ -128,10 +128,12 @@ async fn pending_voter_stays_pending_when_its_peer_urls_change() {
 
 #[tokio::test(start_paused = true)]
 async fn new_voter_votes_immediately_if_a_member_runs_the_first_release() {
-    let mut cluster = TestCluster::settled(3).await;
-    let leader = cluster.leader().await;
-    let consensus = cluster.consensus(leader).clone();
+    let mut cluster = TestCluster::new(3);
     cluster.wire.emulate_first_release(true);
+    cluster.start_all().await;
+    let leader = cluster.leader().await;
+    sleep_virtual(Duration::from_secs(6)).await;
+    let consensus = cluster.consensus(leader).clone();
     let (fourth, peer_urls) = prepare_joining_member(&mut cluster);
     let id = cluster.nodes[fourth].id;
     let add = MemberChange::AddVoter { id, peer_urls };
@@ -140,6 +142,7 @@ async fn new_voter_votes_immediately_if_a_member_runs_the_first_release() {
     assert_eq!(cluster.reader(leader).state_machine_version(), 1);
     consensus.change_members(MemberChange::Remove { id }).await.expect("removed");
 
+    cluster.wire.emulate_previous_release(true);
     cluster.wire.emulate_first_release(false);
     consensus.change_members(add).await.expect("added");
     assert_eq!(find_member(&cluster, leader, id).map(|member| member.is_pending), Some(true));
@@ -152,6 +155,7 @@ async fn new_voter_votes_immediately_if_a_member_runs_the_first_release() {
 #[tokio::test(start_paused = true)]
 async fn adding_an_immediate_voter_is_rejected_if_it_would_lose_the_quorum() {
     let mut cluster = TestCluster::new(3);
+    cluster.wire.emulate_previous_release(true);
     for node in &mut cluster.nodes {
         node.config.rules.strict = false;
     }

@@ -254,8 +254,7 @@ async fn full_cluster_restart_keeps_the_latest_revision() {
         cluster.start(number).await.expect("the member starts again");
     }
     for number in 0..3 {
-        let wait = Duration::from_secs(30);
-        cluster.consensus(number).wait_for_recovery(wait).await.expect("recovered");
+        cluster.consensus(number).read_index().await.expect("recovered");
         assert_eq!(cluster.reader(number).revision().0, last);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use engram_raft::StartError;
-use engram_raft::log::{Log, LogEntry, LogFiles, LogLimits, LogOwner, MemoryLogFiles};
+use engram_raft::log::{Log, LogEntry, LogFiles, LogLimits, LogOwner, LogStart, MemoryLogFiles};
 use prost::Message as _;
 use proto::peer;
 use store::engine::MemoryEngines;
@@ -54,7 +54,8 @@ fn with_vote(files: &MemoryLogFiles, owner: LogOwner, vote: Option<Bytes>) -> Me
     let limits = LogLimits { segment_bytes: 256 << 10, ..LogLimits::default() };
     let open = |files: MemoryLogFiles| {
         let (log, driver, _) =
-            Log::<RawEntry>::open(Arc::new(files), owner, limits).expect("sound");
+            Log::<RawEntry>::open(Arc::new(files), owner, limits, LogStart::default())
+                .expect("sound");
         (log, driver)
     };
     let left = MemoryLogFiles::new();
@@ -95,6 +96,7 @@ async fn request_vote(cluster: &TestCluster, candidate: usize, voter: usize, ter
         to_member_id: to.member_id,
         from_identity: of.identity,
         to_identity: to.identity,
+        from_leader: false,
     };
     let request = peer::VoteRequest {
         header: Some(header),

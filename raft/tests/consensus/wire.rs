@@ -20,6 +20,8 @@ use prost::Message as _;
 use proto::peer::{self, snapshot_chunk::Part};
 use store::MemberId;
 
+use crate::held_streams::{ResponseGate, buffered};
+
 /// The statistics of one snapshot transfer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TransferRecord {
@@ -50,12 +52,16 @@ struct WireState {
     alters_at: Option<u64>,
     /// The number of calls that sent or offered a snapshot, whether or not they succeeded.
     snapshot_calls: u64,
+    /// The number of snapshot transfers that are still to be reported as damaged.
+    false_rejections: u64,
     pre_votes: u64,
     propose_calls: u64,
     /// The member whose log replication is throttled, and the rate in bytes per second.
     throttle: Option<(MemberId, u64)>,
     /// The member whose request lane is delayed, and the delay per call.
     request_delay: Option<(MemberId, Duration)>,
+    /// The gate of the newest append stream to each member, if streams have gates.
+    gates: Option<BTreeMap<u64, ResponseGate>>,
 }
 
 /// The fault injection settings and counters shared by all transports of a test cluster.
@@ -70,6 +76,7 @@ pub(crate) struct TestWire {
 struct Switches {
     loses_entries: AtomicBool,
     first_release: AtomicBool,
+    previous_release: AtomicBool,
 }
 
 /// The simulated one-way network latency.
@@ -140,6 +147,11 @@ impl TestWire {
         self.switches.first_release.store(first, Ordering::Relaxed);
     }
 
+    /// Sets whether `Hello` responses look like those of release 0.3.0.
+    pub(crate) fn emulate_previous_release(&self, previous: bool) {
+        self.switches.previous_release.store(previous, Ordering::Relaxed);
+    }
+
     /// Throttles log replication to `member` to `bytes_per_s`. Heartbeats and snapshots are not
     /// throttled.
     pub(crate) fn throttle_log(&self, member: MemberId, bytes_per_s: u64) {
@@ -151,6 +163,16 @@ impl TestWire {
         self.state.lock().request_delay = Some((member, delay));
     }
 
+    /// Gives every append stream that is opened from now on a [`ResponseGate`].
+    pub(crate) fn gate_append_streams(&self) {
+        self.state.lock().gates = Some(BTreeMap::new());
+    }
+
+    /// Returns the gate of the newest append stream to `member`.
+    pub(crate) fn gate_to(&self, member: MemberId) -> ResponseGate {
+        self.state.lock().gates.as_ref().expect("streams have gates")[&member.0].clone()
+    }
+
     /// Breaks the connection of the next snapshot transfer after `pieces` chunks.
     pub(crate) fn break_after_pieces(&self, pieces: u64) {
         self.state.lock().breaks_after = Some(pieces);
@@ -159,6 +181,11 @@ impl TestWire {
     /// Corrupts a single snapshot chunk, after `number` chunks have passed.
     pub(crate) fn alter_piece(&self, number: u64) {
         self.state.lock().alters_at = Some(number);
+    }
+
+    /// Responds to the next `count` snapshot transfers as a member with faulty memory might.
+    pub(crate) fn report_snapshots_as_damaged(&self, count: u64) {
+        self.state.lock().false_rejections = count;
     }
 
     /// Starts to record log entries and snapshots. A recorded snapshot is never delivered.
@@ -341,6 +368,10 @@ impl PeerHandler for WatchedPeer {
             simulate_latency(&self.distance).await;
             let mut response = self.inner.hello(request).await?;
             simulate_latency(&self.distance).await;
+            if self.switches.previous_release.load(Ordering::Relaxed) {
+                response.state_machine_version_max = 3;
+                response.asker_was_removed = None;
+            }
             if first_release {
                 response.state_machine_version_max = 1;
                 response.connected_ms = None;
@@ -376,6 +407,12 @@ impl PeerHandler for WatchedPeer {
             }
         });
         let requests = delayed(requests.boxed(), &self.distance);
+        if let Some(gates) = &mut self.state.lock().gates {
+            let gate = ResponseGate::default();
+            gates.insert(to.0, gate.clone());
+            let call = self.inner.append(buffered(requests));
+            return async move { Ok(gate.wrap(call.await?)) }.boxed();
+        }
         async move { Ok(delayed(self.inner.append(requests).await?, &self.distance)) }.boxed()
     }
 
@@ -388,15 +425,27 @@ impl PeerHandler for WatchedPeer {
         if state.lock().recording.is_some() {
             return record_snapshot(state, chunks).boxed();
         }
-        let chunks = chunks.scan((), move |(), chunk| {
+        // Every second call is a transfer, which follows its offer.
+        let is_transfer = state.lock().snapshot_calls.is_multiple_of(2);
+        if is_transfer && state.lock().false_rejections > 0 {
+            state.lock().false_rejections -= 1;
+            return std::future::ready(Err(PeerError::Damaged("a bad block".to_owned()))).boxed();
+        }
+        let has_data = Arc::new(AtomicBool::new(false));
+        let chunks = chunks.scan(Arc::clone(&has_data), move |has_data, chunk| {
+            has_data.fetch_or(matches!(chunk.part, Some(Part::Data(_))), Ordering::Relaxed);
             let passed = state.lock().pass(chunk);
             async move { passed }
         });
         let response = self.inner.snapshot(chunks.boxed());
         async move {
-            // Report any failure as a missing response, because a broken connection cannot deliver
-            // the peer's error.
-            response.await.map_err(|error| PeerError::NoResponse(error.to_string()))
+            // Report the failure of a transfer as a missing response, because a broken connection
+            // cannot deliver the peer's error.
+            response.await.map_err(|error| match error {
+                PeerError::Damaged(_) => error,
+                PeerError::Rejected(_) if !has_data.load(Ordering::Relaxed) => error,
+                _ => PeerError::NoResponse(error.to_string()),
+            })
         }
         .boxed()
     }

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use engram_raft::log::{Log, LogLimits, RealLogFiles};
+use engram_raft::log::{Log, LogLimits, LogStart, RealLogFiles};
 
 use crate::support::{OWNER, Plain, SMALL, entry};
 
@@ -22,7 +22,8 @@ fn an_append_writes_the_pages_that_it_touches_and_no_more() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let files = Arc::new(RealLogFiles::open(directory.path()).expect("a directory"));
     let limits = LogLimits { segment_bytes: 1 << 20, ..SMALL };
-    let (log, mut driver, _) = Log::<Plain>::open(files, OWNER, limits).expect("a new log");
+    let (log, mut driver, _) =
+        Log::<Plain>::open(files, OWNER, limits, LogStart::default()).expect("a new log");
     let before = written_bytes();
     for index in 1..=APPENDS {
         log.append([entry(1, index, 700)], Box::new(|_| ())).expect("it follows");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::support::{ManualLog, OWNER, Plain, SMALL, entry};
-use engram_raft::log::{Log, LogEntry, LogError, LogFiles, LogOwner, MemoryLogFiles};
+use engram_raft::log::{Log, LogEntry, LogError, LogFiles, LogOwner, LogStart, MemoryLogFiles};
 
 /// Returns a log with three synced groups, where no later group records the sync of the last one.
 fn three_groups() -> (MemoryLogFiles, Vec<Plain>) {
@@ -290,8 +290,10 @@ impl LogEntry for MislabeledEntry {
 #[test]
 fn reading_an_entry_with_a_mismatched_index_fails() {
     let files = MemoryLogFiles::new();
-    let open =
-        || Log::<MislabeledEntry>::open(Arc::new(files.clone()), OWNER, SMALL).expect("opens");
+    let open = || {
+        Log::<MislabeledEntry>::open(Arc::new(files.clone()), OWNER, SMALL, LogStart::default())
+            .expect("opens")
+    };
     let (log, mut driver, _) = open();
     for index in 1..=2 {
         log.append([MislabeledEntry(entry(1, index, 40))], Box::new(|_| ())).expect("follows");

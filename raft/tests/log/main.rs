@@ -6,5 +6,7 @@ mod costs;
 mod damage;
 mod durability;
 mod power_cut;
+mod purges;
+mod stored_values;
 mod suite;
 mod support;

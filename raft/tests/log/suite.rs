@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use engram_raft::log::{self, Drive, LogLimits, RaftLog, RealLogFiles, RunningLog};
+use engram_raft::log::{self, Drive, LogLimits, LogStart, RaftLog, RealLogFiles, RunningLog};
 use engram_raft::types::{Payload, RaftLogId, SnapshotMeta, StoredMembership, TypeConfig};
 use futures::{Stream, StreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -108,7 +108,8 @@ impl StoreBuilder<TypeConfig, RaftLog, Counter, LogGuard> for Builder {
         let limits =
             LogLimits { segment_bytes: 64 * 1024, cached_bytes_max: 0, ..LogLimits::default() };
         let (log, running) =
-            log::open(Arc::new(files), OWNER, limits, Drive::Thread).expect("a new log");
+            log::open(Arc::new(files), OWNER, limits, LogStart::default(), Drive::Thread)
+                .expect("a new log");
         Ok((LogGuard { running, _directory: directory }, log, Counter::default()))
     }
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use engram_raft::log::{Driver, Log, LogEntry, LogError, LogLimits, LogOwner, MemoryLogFiles};
+use engram_raft::log::{
+    Driver, Log, LogEntry, LogError, LogLimits, LogOwner, LogStart, MemoryLogFiles,
+};
 
 pub(crate) const OWNER: LogOwner = LogOwner { cluster_id: 7, member_id: 9 };
 
@@ -69,7 +71,15 @@ impl ManualLog {
     }
 
     pub(crate) fn open_as(files: &MemoryLogFiles, owner: LogOwner) -> Result<Self, LogError> {
-        let (log, driver, torn) = Log::open(Arc::new(files.clone()), owner, SMALL)?;
+        Self::open_with(files, owner, LogStart::default())
+    }
+
+    pub(crate) fn open_with(
+        files: &MemoryLogFiles,
+        owner: LogOwner,
+        start: LogStart,
+    ) -> Result<Self, LogError> {
+        let (log, driver, torn) = Log::open(Arc::new(files.clone()), owner, SMALL, start)?;
         Ok(Self { log, driver, torn: torn.is_some() })
     }
 

@@ -16,6 +16,8 @@ pub(crate) fn to_status(error: PeerError) -> Status {
     match error {
         PeerError::Identity(_) => Status::failed_precondition(text),
         PeerError::Rejected(_) => Status::aborted(text),
+        // Release 0.3.0 takes this code for a lost response, and tries again.
+        PeerError::Damaged(_) => Status::data_loss(text),
         PeerError::Unreachable(_) | PeerError::NoResponse(_) => Status::unknown(text),
     }
 }
@@ -28,6 +30,7 @@ pub(crate) fn from_status(status: &Status) -> PeerError {
     match status.code() {
         Code::FailedPrecondition => PeerError::Identity(status.message().to_owned()),
         Code::Aborted | Code::Unimplemented => PeerError::Rejected(status.message().to_owned()),
+        Code::DataLoss => PeerError::Damaged(status.message().to_owned()),
         _ => PeerError::NoResponse(status.message().to_owned()),
     }
 }
@@ -41,4 +44,15 @@ fn is_connect_error(status: &Status) -> bool {
         cause = error.source();
     }
     false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejection_of_a_damaged_snapshot_keeps_its_type_on_the_wire() {
+        let status = to_status(PeerError::Damaged("a bad block".to_owned()));
+        assert!(matches!(from_status(&status), PeerError::Damaged(_)));
+    }
 }

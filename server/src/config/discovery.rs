@@ -105,6 +105,8 @@ pub(super) fn read(values: &Values<'_>) -> Result<Option<DiscoverySettings>, Con
     if given.is_empty() {
         return Ok(None);
     }
+    // Errors quote an endpoint, and credentials in it are never used.
+    let given = super::secrets::mask_value("discovery-endpoints", given);
     let mut endpoints: Vec<String> = given.split(',').map(|text| text.trim().to_owned()).collect();
     if endpoints.iter().any(String::is_empty) {
         return Err(ConfigError::unusable(

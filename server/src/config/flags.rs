@@ -360,9 +360,9 @@ pub const FLAGS: &[Flag] = &[
         "Engram only: with `owner`, only root and the user who started this member may connect to \
          its client and peer ports, from this machine and not from a pod."),
     supported("min-free-disk-bytes", Signed, "0",
-        "Engram only: free space on the data or log volume below which the NOSPACE alarm is \
-         raised, in bytes; 0 means 64 MiB, at most a fifth of the volume; a negative value turns \
-         the check off."),
+        "Engram only: free space on the data or log volume below which a member is short of \
+         space, in bytes; 0 means 64 MiB, at most a fifth of the volume; a negative value turns \
+         the check and the reserve off."),
     supported("max-watches-per-stream", Unsigned, "1000000",
         "Engram only: maximum number of watches on one watch stream."),
     supported("watch-stream-buffer-bytes", Unsigned, "134217728",

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::ConfigError;
+use super::secrets::mask_value;
 use super::values::Values;
 
 /// The source that a cluster follows.
@@ -31,8 +32,10 @@ impl FollowFlags {
                 return invalid(&format!("--{} must be given together", pair.join(" and --")));
             }
         }
+        // Credentials in an endpoint are never sent, but reports on the source would quote them.
+        let endpoints = values.list("follow").iter().map(|it| mask_value("follow", it)).collect();
         let flags = Self {
-            endpoints: values.list("follow"),
+            endpoints,
             tls_files: ["follow-cacert", "follow-cert", "follow-key"].map(|name| values.path(name)),
             login: values
                 .path("follow-password-file")

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use go_text::duration;
 
+use super::secrets::mask_value;
 use super::text::{NumberProblem, go_bool, go_integer, nearest};
 use super::{ConfigError, FLAGS, Flag, FlagKind};
 
@@ -39,14 +40,13 @@ impl FlagValues {
         self.values.get(name).is_some_and(|(_, source)| *source == ValueSource::File)
     }
 
-    /// Returns a copy without passwords, for logging.
+    /// Returns a copy whose secrets are masked, for logging.
     pub(crate) fn without_secrets(&self) -> Self {
-        let mut redacted = self.clone();
-        redacted.values.remove("discovery-password");
-        if let Some((user, _)) = redacted.values.get_mut("discovery-user") {
-            user.truncate(user.find(':').unwrap_or(user.len()));
+        let mut masked = self.clone();
+        for (name, (value, _)) in &mut masked.values {
+            *value = mask_value(name, value);
         }
-        redacted
+        masked
     }
 
     /// Stores a flag value whose syntax has already been validated.

@@ -164,6 +164,8 @@ fn split_host_port<'a>(authority: &'a str, text: &str) -> Result<(&'a str, u16),
     }
     let number = port.parse::<u32>().ok().filter(|_| port.chars().all(|c| c.is_ascii_digit()));
     let number = number.ok_or_else(|| {
+        // The supposed port may be the start of a password.
+        let port = if text.contains('@') { super::SECRET_MASK } else { port };
         unparsable(text, &format!("invalid port {:?} after host", format!(":{port}")))
     })?;
     let number = u16::try_from(number)

@@ -192,10 +192,11 @@ impl DiscoveryClient {
         for endpoint in &self.settings.endpoints {
             let dialling = tokio::time::timeout(self.settings.dial_timeout, self.dial(endpoint));
             match dialling.await.unwrap_or(Err(DialError::TimedOut)) {
-                Ok(channel) => {
-                    let token = self.login(channel.clone()).await?;
-                    return Ok((channel, token));
-                }
+                Ok(channel) => match self.login(channel.clone()).await {
+                    Ok(token) => return Ok((channel, token)),
+                    // This endpoint may be cut off from its quorum.
+                    Err(failure) => last = failure,
+                },
                 Err(error) => last = DiscoveryFailure::Dial { endpoint: endpoint.clone(), error },
             }
         }

@@ -22,7 +22,7 @@ use proto::mvccpb::KeyValue;
 
 use client::{DiscoveryClient, DiscoveryFailure};
 
-use crate::config::{ClusterState, InitialCluster, ServerConfig};
+use crate::config::{ClusterState, InitialCluster, SECRET_MASK, ServerConfig};
 use crate::tls::TlsError;
 
 const REGISTRY: &str = "/_etcd/registry";
@@ -71,6 +71,7 @@ pub async fn discover(config: &mut ServerConfig) -> Result<(), DiscoveryError> {
         client: DiscoveryClient::new(settings).map_err(DiscoveryError::Unusable)?,
         size_key: format!("{registry}/_config/size"),
         own_key: format!("{registry}/members/{:x}", id.0),
+        own_id: id.0,
         members_prefix: format!("{registry}/members"),
         failures: 0,
     };
@@ -89,6 +90,7 @@ struct JoiningMember {
     client: DiscoveryClient,
     size_key: String,
     own_key: String,
+    own_id: u64,
     members_prefix: String,
     failures: u32,
 }
@@ -130,7 +132,7 @@ impl JoiningMember {
         }
         self.failures = 0;
         tracing::info!(
-            "memberKey" = self.own_key,
+            "memberKey" = format!("{REGISTRY}/{SECRET_MASK}/members/{:x}", self.own_id),
             "memberInfo" = own,
             "register member itself successfully"
         );

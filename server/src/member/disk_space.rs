@@ -1,98 +1,71 @@
-//! Monitors the free space on the member's volumes, and raises the NOSPACE alarm while a reserve is
-//! still free.
+//! Measures the free space on the member's volumes, and tells consensus how much still fits
+//! (docs/adr/0033-a-full-disk-stays-local.md).
 //!
-//! The reserve lets the member flush its state, start a log segment and restart, so that an
-//! operator can still delete and compact. The alarm is replicated through the Raft log, like the
-//! quota alarm. Must not know: paths, or how a volume is measured.
+//! Invariant: a lack of disk space is never written to the log, so it ends with its cause.
+//!
+//! Must not know: paths, or how a volume is measured.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proto::etcdserverpb::AlarmType;
+use proto::status::EtcdError;
+use raft::{DiskBudget, Shortage};
 
 use super::Member;
+use super::error::ServeError;
 use super::tasks::{every, tick};
+use crate::reserve::VolumeSpace;
 
 const MEASURE_INTERVAL: Duration = Duration::from_millis(250);
-/// The default disk reserve. *Units*: bytes, enough for one flush of the state (at most 40 MiB) and
-/// one log segment (16 MiB).
-const RESERVE_BYTES_DEFAULT: u64 = 64 << 20;
-/// The number of times a put is stored on disk: once in the log and once in the state.
+/// The number of times a command is stored on disk: once in the log and once in the state.
 const COPIES_ON_DISK: u64 = 2;
-const ADVICE: &str = "enlarge the volume, or delete keys, compact and defragment; then run \
-    `engram ctl alarm disarm`";
-
-/// The total and available space of a file system.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct VolumeSpace {
-    /// The total size. *Units*: bytes; 0 if the file system does not report its size.
-    pub size_bytes: u64,
-    /// The space that an unprivileged process can still write. *Units*: bytes.
-    pub available_bytes: u64,
-}
+const ADVICE: &str = "enlarge the volume, delete other files, or delete keys, compact and \
+    defragment; nothing else is needed";
+/// A member that stores no entries does not store a deletion either.
+const PAUSED_ADVICE: &str = "enlarge the volume, delete other files, or replace the member with \
+    `engram ctl member replace`; deleting keys frees no space on this member";
 
 /// The last measurement of a volume.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct VolumeStatus {
     pub(crate) space: VolumeSpace,
     pub(crate) reserve_bytes: u64,
-    /// The value of the cumulative put-bytes counter at which the reserve is reached, according to
-    /// this measurement.
-    put_bytes_max: u64,
+    budget: DiskBudget,
 }
 
 impl VolumeStatus {
-    fn new(space: VolumeSpace, flag: i64, put_bytes: u64) -> Self {
-        let reserve_bytes = match u64::try_from(flag) {
-            // Cap the reserve on a small volume, where the log segments alone would otherwise reach
-            // it.
-            Ok(0) => RESERVE_BYTES_DEFAULT.min(space.size_bytes / 5),
-            Ok(bytes) if space.size_bytes > 0 => bytes,
-            _ => 0,
+    fn new(space: VolumeSpace, flag: i64) -> Self {
+        let (reserve_bytes, free_bytes) = (space.reserve_bytes(flag), space.free_bytes(flag));
+        let above = |bytes: u64, limit: u64| bytes.saturating_sub(limit) / COPIES_ON_DISK;
+        let usable_bytes = space.available_bytes.saturating_add(space.held_bytes);
+        let budget = DiskBudget {
+            growth_bytes: above(free_bytes, reserve_bytes),
+            follow_bytes: above(free_bytes, reserve_bytes / 4),
+            // Half of the file is left for a compaction, and an eighth for a start.
+            reserve_bytes: above(usable_bytes, space.file_bytes(flag) / 8 * 5),
         };
-        let headroom = space.available_bytes.saturating_sub(reserve_bytes) / COPIES_ON_DISK;
-        let put_bytes_max = if reserve_bytes == 0 { u64::MAX } else { put_bytes + headroom };
-        Self { space, reserve_bytes, put_bytes_max }
+        let budget = if reserve_bytes == 0 { DiskBudget::UNLIMITED } else { budget };
+        Self { space, reserve_bytes, budget }
     }
 
     fn is_tight(&self) -> bool {
         self.space.available_bytes / 3 < self.reserve_bytes
     }
-
-    fn is_low(&self) -> bool {
-        self.space.available_bytes < self.reserve_bytes
-    }
 }
 
 /// The latest measurements of a member's volumes, by name.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Volumes {
     statuses: Mutex<BTreeMap<&'static str, VolumeStatus>>,
-    /// The lowest `put_bytes_max` of all volumes, which each write reads without a lock.
-    put_bytes_max: AtomicU64,
+    logged: Mutex<Shortage>,
 }
 
 impl Volumes {
-    pub(crate) fn new() -> Self {
-        Self { statuses: Mutex::default(), put_bytes_max: AtomicU64::new(u64::MAX) }
-    }
-
     pub(crate) fn statuses(&self) -> BTreeMap<&'static str, VolumeStatus> {
         self.statuses.lock().clone()
-    }
-
-    /// Stores a measurement, or `None` for one that failed. Returns the previous one.
-    fn update(&self, name: &'static str, status: Option<VolumeStatus>) -> Option<VolumeStatus> {
-        let mut statuses = self.statuses.lock();
-        let previous = statuses.remove(name);
-        statuses.extend(status.map(|status| (name, status)));
-        let lowest = statuses.values().map(|status| status.put_bytes_max).min();
-        self.put_bytes_max.store(lowest.unwrap_or(u64::MAX), Ordering::Relaxed);
-        previous
     }
 }
 
@@ -106,24 +79,65 @@ impl Member {
         tokio::spawn(monitor(Arc::clone(self), name, Arc::new(measure)));
     }
 
-    /// Returns whether a write would use the reserve. Puts since the last measurement are included,
-    /// because a fast client can write more than the reserve between two measurements.
-    pub(crate) fn would_fill_disk(&self, cost_bytes: u64) -> bool {
-        let put_bytes = self.reader().operation_counts().put_bytes;
-        put_bytes + cost_bytes > self.volumes.put_bytes_max.load(Ordering::Relaxed)
+    /// Returns a description of the fault if this member lags because its disk is full.
+    pub fn full_disk(&self) -> Option<&'static str> {
+        let is_paused = self.consensus.shortage().is_paused;
+        is_paused.then_some("the disk is full, so the member has stopped storing entries")
     }
 
-    /// Logs that the alarm is raised for lack of disk space.
-    pub(crate) fn log_low_disk_space(&self) {
+    /// Rejects a call that the leader serves without authorizing it again, if this member's users
+    /// and leases are outdated because its disk is full.
+    pub(crate) fn check_can_authorize(&self) -> Result<(), ServeError> {
+        if self.full_disk().is_some() { Err(EtcdError::NoLeader.into()) } else { Ok(()) }
+    }
+
+    /// Records a measurement, or `None` for one that failed.
+    fn record_volume(&self, name: &'static str, space: Option<VolumeSpace>) {
+        let flag = self.config.min_free_disk_bytes;
+        let mut statuses = self.volumes.statuses.lock();
+        statuses.remove(name);
+        statuses.extend(space.map(|space| (name, VolumeStatus::new(space, flag))));
+        let budget = statuses.values().fold(DiskBudget::UNLIMITED, |least, it| DiskBudget {
+            growth_bytes: least.growth_bytes.min(it.budget.growth_bytes),
+            follow_bytes: least.follow_bytes.min(it.budget.follow_bytes),
+            reserve_bytes: least.reserve_bytes.min(it.budget.reserve_bytes),
+        });
+        self.consensus.set_disk_budget(budget);
+        // Shorten the Raft log first, because compaction does not free the entries that are kept
+        // for lagging followers.
+        self.consensus.set_disk_low(statuses.values().any(VolumeStatus::is_tight));
+    }
+
+    fn log_shortage(&self) {
+        let now = self.consensus.shortage();
+        let before = std::mem::replace(&mut *self.volumes.logged.lock(), now);
         let statuses = self.volumes.statuses().into_iter();
-        if let Some((volume, status)) = statuses.min_by_key(|(_, status)| status.put_bytes_max) {
-            tracing::error!(
+        let fullest = statuses.min_by_key(|(_, status)| status.budget.growth_bytes);
+        match (before.of_member, now.of_member, fullest) {
+            (false, true, Some((volume, status))) => tracing::error!(
                 volume,
                 available_bytes = status.space.available_bytes,
                 reserve_bytes = status.reserve_bytes,
                 advice = ADVICE,
-                "disk space is low; raising the NOSPACE alarm"
-            );
+                "disk space is low"
+            ),
+            (true, false, _) => tracing::info!("the disk has space again"),
+            _ => {}
+        }
+        match (before.is_paused, now.is_paused) {
+            (false, true) => {
+                tracing::error!(advice = PAUSED_ADVICE, "the disk is full; member is not ready");
+            }
+            (true, false) => tracing::info!("the member stores entries again"),
+            _ => {}
+        }
+        match (before.of_cluster, now.of_cluster) {
+            (false, true) => tracing::error!(
+                advice = ADVICE,
+                "no majority has disk space; rejecting writes that add data"
+            ),
+            (true, false) => tracing::info!("a majority has disk space again"),
+            _ => {}
         }
     }
 }
@@ -132,34 +146,22 @@ type Measure = Arc<dyn Fn() -> io::Result<VolumeSpace> + Send + Sync>;
 
 async fn monitor(member: Arc<Member>, volume: &'static str, measure: Measure) {
     let (mut ticks, mut stopped) = (every(MEASURE_INTERVAL), member.stopped());
-    let (member_id, flag) = (member.ids().member_id, member.config().min_free_disk_bytes);
     let mut has_failed = false;
     while tick(&mut ticks, &mut stopped).await {
-        let measure = Arc::clone(&measure);
-        let Ok(space) = tokio::task::spawn_blocking(move || measure()).await else { return };
+        let space = if member.single_threaded {
+            measure()
+        } else {
+            let measure = Arc::clone(&measure);
+            let Ok(space) = tokio::task::spawn_blocking(move || measure()).await else { return };
+            space
+        };
         if let Err(error) = &space
             && !std::mem::replace(&mut has_failed, true)
         {
             tracing::warn!(volume, %error, "failed to measure the free disk space");
         }
-        let put_bytes = member.reader().operation_counts().put_bytes;
-        let status = space.ok().map(|space| VolumeStatus::new(space, flag, put_bytes));
-        let was_low = member.volumes.update(volume, status).is_some_and(|status| status.is_low());
-        // Shorten the Raft log first, because compaction does not free the entries that are kept
-        // for lagging followers.
-        let is_tight = member.volumes.statuses().values().any(VolumeStatus::is_tight);
-        member.consensus().set_disk_low(is_tight);
-        if !status.is_some_and(|status| status.is_low()) {
-            continue;
-        }
-        let has_leader = member.leadership().leader.is_some();
-        let raises = has_leader && !member.has_alarm(member_id, AlarmType::Nospace);
-        if raises || !was_low {
-            member.log_low_disk_space();
-        }
-        if raises && let Err(error) = member.raise_alarm(member_id, AlarmType::Nospace).await {
-            tracing::warn!(%error, "failed to raise the NOSPACE alarm");
-        }
+        member.record_volume(volume, space.ok());
+        member.log_shortage();
     }
 }
 
@@ -168,23 +170,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn disk_reserve_depends_on_the_flag_and_the_volume_size() {
-        // Each case has the volume size and free space in MiB, the flag's value, and whether the
-        // space counts as low.
+    fn budget_depends_on_the_flag_the_volume_and_the_reserve_file() {
+        // Each case has the volume's size, its available space and the size of the reserve file,
+        // the flag's value, and the three budgets. All sizes but the flag are in MiB.
+        let unlimited = [u64::MAX >> 20; 3];
         let cases = [
-            (100_000, 65, 0, false),
-            (100_000, 63, 0, true),
-            (60, 13, 0, false),
-            (60, 11, 0, true),
-            (100_000, 500, 1 << 30, true),
-            (100_000, 0, -1, false),
-            (0, 0, 0, false),
-            (0, 0, 1 << 30, false),
+            ([100_000, 100, 64], 0, [18, 42, 62]),
+            ([100_000, 64, 64], 0, [0, 24, 44]),
+            ([100_000, 0, 64], 0, [0, 0, 12]),
+            ([100_000, 48, 16], 0, [0, 0, 12]),
+            ([100_000, 100, 0], 0, [0, 10, 30]),
+            ([100_000, 0, 8], 0, [0, 0, 0]),
+            ([80, 20, 16], 0, [2, 8, 13]),
+            ([100_000, 500, 64], 1 << 30, [0, 122, 262]),
+            ([100_000, 0, 0], -1, unlimited),
+            ([0, 0, 0], 0, unlimited),
+            ([0, 0, 0], 1 << 30, unlimited),
         ];
-        for (size, available, flag, low) in cases {
-            let space = VolumeSpace { size_bytes: size << 20, available_bytes: available << 20 };
-            let status = VolumeStatus::new(space, flag, 0);
-            assert_eq!((status.is_low(), status.put_bytes_max == 0), (low, low), "{status:?}");
+        for (volume, flag, expected) in cases {
+            let [size_bytes, available_bytes, held_bytes] = volume.map(|mib: u64| mib << 20);
+            let space = VolumeSpace { size_bytes, available_bytes, held_bytes };
+            let budget = VolumeStatus::new(space, flag).budget;
+            let found = [budget.growth_bytes, budget.follow_bytes, budget.reserve_bytes];
+            assert_eq!(found.map(|bytes| bytes >> 20), expected, "{volume:?}, {flag}");
         }
     }
 }

@@ -121,12 +121,19 @@ impl LocalMember for FollowingMember {
             ..
         }) = &request
             && let Err(ServeError::Etcd(EtcdError::NoSpace)) =
-                member.check_space(part.encoded_len() as u64).await
+                member.check_space(&request, part.encoded_len() as u64).await
         {
             let reason = "the copy exceeds --quota-backend-bytes, or the free disk space";
             return Err(FollowError::Rejected(reason.to_owned()));
         }
         Ok(member.propose_fenced(request, 0).await.map(drop)?)
+    }
+
+    fn has_space_for(&self, state_bytes: u64) -> bool {
+        let member = self.member();
+        // The quota no longer counts the discarded state, but its files are freed only later.
+        let fits_on_disk = state_bytes <= member.consensus.cluster_budget().growth_bytes;
+        fits_on_disk && state_bytes < member.config.quota_backend_bytes
     }
 
     async fn hash(&self, revision: Revision) -> follow::Result<HashKv> {

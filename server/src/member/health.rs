@@ -40,9 +40,9 @@ impl Member {
         *self.health.stall.lock()
     }
 
-    /// Returns the description of damaged files, or else of a disk that hangs.
+    /// Returns the description of damaged files, or else of a disk that hangs or is full.
     pub(crate) fn storage_fault(&self) -> Option<String> {
-        self.reader().damage().or_else(|| self.disk_stall().map(str::to_owned))
+        self.reader().damage().or_else(|| self.disk_stall().or(self.full_disk()).map(str::to_owned))
     }
 
     /// Counts the start or the end of a defragmentation that gRPC's health service reports.

@@ -3,6 +3,8 @@
 //!
 //! Must not know: how a read is done.
 
+use std::sync::Arc;
+
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use store::Reader;
@@ -16,31 +18,35 @@ const SMALL_LIST_KEYS_MAX: i64 = 16;
 
 /// The slots for reads that run on threads of their own. Medium and large lists wait separately.
 pub(crate) struct ListQueues {
-    medium: Semaphore,
-    large: Semaphore,
+    medium: Arc<Semaphore>,
+    large: Arc<Semaphore>,
 }
 
 impl ListQueues {
     /// Creates queues that each let `slots` reads run at a time.
     pub(crate) fn new(slots: usize) -> Self {
-        Self { medium: Semaphore::new(slots), large: Semaphore::new(slots) }
+        Self { medium: Arc::new(Semaphore::new(slots)), large: Arc::new(Semaphore::new(slots)) }
     }
 
     /// Returns the queue for a range, or `None` if the serving thread can read it.
-    pub(crate) fn for_range(&self, reader: &Reader, request: &RangeRequest) -> Option<&Semaphore> {
+    pub(crate) fn for_range(
+        &self,
+        reader: &Reader,
+        request: &RangeRequest,
+    ) -> Option<&Arc<Semaphore>> {
         let mut size = ReadSize::default();
         size.add_range(reader, request);
         self.for_size(&size)
     }
 
     /// Returns the queue for a read-only transaction. The ranges of both branches count.
-    pub(crate) fn for_txn(&self, reader: &Reader, request: &TxnRequest) -> Option<&Semaphore> {
+    pub(crate) fn for_txn(&self, reader: &Reader, request: &TxnRequest) -> Option<&Arc<Semaphore>> {
         let mut size = ReadSize::default();
         size.add_txn(reader, request);
         self.for_size(&size)
     }
 
-    fn for_size(&self, size: &ReadSize) -> Option<&Semaphore> {
+    fn for_size(&self, size: &ReadSize) -> Option<&Arc<Semaphore>> {
         if size.is_large() {
             return Some(&self.large);
         }
@@ -87,8 +93,6 @@ impl ReadSize {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use proto::etcdserverpb::{PutRequest, RequestOp};
     use proto::log::{Batch, Command, command};
     use store::engine::Memory;
@@ -123,7 +127,7 @@ mod tests {
         let (store, queues) = (filled_store(), ListQueues::new(1));
         let reader = store.reader();
         let _running = queues.large.try_acquire().expect("a free slot");
-        let free_slots = |queue: Option<&Semaphore>| queue.map(Semaphore::available_permits);
+        let free_slots = |queue: Option<&Arc<Semaphore>>| queue.map(|it| it.available_permits());
         let (small, medium, large) = (None, Some(1), Some(0));
         for (request, expected) in [
             (range("", 10_000), small),

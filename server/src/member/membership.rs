@@ -142,7 +142,13 @@ async fn forward_to_leader(
             Some(error) => Err(error.into()),
             None => Err(ServeError::Storage(text)),
         },
-        Some(LeaderResponse::Refusal(_)) | None => Ok(None),
+        Some(LeaderResponse::Refusal(rejection))
+            if matches!(rejection.reason(), Reason::NotLeader | Reason::Stopping) =>
+        {
+            Ok(None)
+        }
+        // Nothing shows that the change was not made.
+        Some(LeaderResponse::Refusal(_)) | None => Err(EtcdError::Timeout.into()),
         reply => Ok(reply),
     }
 }

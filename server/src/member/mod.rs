@@ -15,7 +15,7 @@ mod header;
 pub(crate) mod health;
 mod history;
 mod large_reads;
-mod lease;
+pub(crate) mod lease;
 pub(crate) mod limiter;
 pub(crate) mod membership;
 mod propose;
@@ -23,6 +23,7 @@ mod publish;
 mod quota;
 mod read;
 pub(crate) mod reports;
+mod reserved_writes;
 pub(crate) mod snapshot;
 mod start;
 mod tasks;
@@ -256,6 +257,12 @@ impl Member {
         let mut stopped = self.stopped();
         self.consensus.hurry_compaction();
         while self.reader.physically_compacted_revision() < revision {
+            // The leader has applied the compaction, but this member cannot until it has space.
+            let shortage = self.consensus.shortage();
+            let is_applied = self.reader.compacted_revision() >= revision;
+            if shortage.is_paused && !shortage.of_cluster && !is_applied {
+                return Err(EtcdError::Timeout.into());
+            }
             if tokio::time::timeout(POLL_INTERVAL, stopped.wait_for(|stopped| *stopped))
                 .await
                 .is_ok()

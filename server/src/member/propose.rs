@@ -1,7 +1,8 @@
 //! The write path of a member: authorizes a command, checks its size and the quota, and proposes
 //! it.
 //!
-//! Invariant: a proposal returns only after its events are published. Must not know: gRPC and HTTP.
+//! Invariant: a proposal returns only after its events are published, unless this member has no
+//! disk space to apply it. Must not know: gRPC and HTTP.
 
 use std::sync::atomic::Ordering;
 
@@ -18,6 +19,7 @@ use super::audit::actions;
 use super::auth::{Caller, CallerIdentity};
 use super::error::ServeError;
 use super::quota::cost_bytes;
+use super::reserved_writes::{ReserveClaim, find_claim, keeps_size};
 
 /// The bytes that etcd's envelope adds to a request beyond Engram's encoding, so that both reject
 /// requests from the same size on. Compat: etcd measures its marshalled `InternalRaftRequest`.
@@ -72,7 +74,7 @@ impl Member {
             }
             result => result?,
         };
-        self.check_space(cost_bytes(&request)).await?;
+        self.check_space(&request, cost_bytes(&request)).await?;
         if involves_source {
             return Box::pin(self.propose_with_source(&identity, caller, request)).await;
         }
@@ -122,25 +124,40 @@ impl Member {
         if fits { Ok(()) } else { Err(EtcdError::RequestTooLarge) }
     }
 
-    /// Rejects a write that would exceed the quota or fill the disk, and raises the NOSPACE alarm.
-    /// All members then reject writes until an operator has freed space and cleared the alarm.
-    pub(super) async fn check_space(&self, cost_bytes: u64) -> Result<(), ServeError> {
+    /// Rejects a write that would exceed the quota, or for which no majority has disk space.
+    ///
+    /// Compat: the quota raises the NOSPACE alarm, and all members then reject writes until an
+    /// operator clears it.
+    pub(super) async fn check_space(
+        &self,
+        request: &command::Request,
+        cost_bytes: u64,
+    ) -> Result<(), ServeError> {
         if cost_bytes == 0 {
             return Ok(());
         }
         let quota_bytes = self.config.quota_backend_bytes;
-        let over_quota = self.reader.sizes().in_use_bytes.saturating_add(cost_bytes) >= quota_bytes;
-        if !over_quota && !self.would_fill_disk(cost_bytes) {
-            return Ok(());
-        }
-        if !self.has_alarm(self.ids.member_id, AlarmType::Nospace) {
-            match over_quota {
-                true => tracing::warn!(quota_bytes, "the storage quota is exceeded"),
-                false => self.log_low_disk_space(),
+        if self.reader.sizes().in_use_bytes.saturating_add(cost_bytes) >= quota_bytes {
+            // The state of a member that lags may have been compacted long ago.
+            if self.full_disk().is_some() {
+                return Err(EtcdError::NoLeader.into());
             }
-            self.raise_alarm(self.ids.member_id, AlarmType::Nospace).await?;
+            if !self.has_alarm(self.ids.member_id, AlarmType::Nospace) {
+                tracing::warn!(quota_bytes, "the storage quota is exceeded");
+                self.raise_alarm(self.ids.member_id, AlarmType::Nospace).await?;
+            }
+            return Err(EtcdError::NoSpace.into());
         }
-        Err(EtcdError::NoSpace.into())
+        let budget = self.consensus.cluster_budget();
+        let fits = cost_bytes <= budget.growth_bytes
+            || match find_claim(request) {
+                Some(ReserveClaim::Compaction) => true,
+                Some(ReserveClaim::Update(put)) => {
+                    cost_bytes <= budget.reserve_bytes && keeps_size(&self.reader, put)?
+                }
+                None => false,
+            };
+        if fits { Ok(()) } else { Err(EtcdError::NoSpace.into()) }
     }
 
     /// Returns whether an alarm of this type is active for a member.
@@ -170,14 +187,25 @@ impl Member {
         self.propose_as(&CallerIdentity::default(), "", request, fence_term).await
     }
 
-    /// Proposes a command on behalf of `identity`. This is the only place that sets a command's
-    /// header; a follower forwards it unchanged.
-    pub(crate) async fn propose_as(
+    /// Proposes a command on behalf of `identity`.
+    pub(crate) fn propose_as(
         &self,
         identity: &CallerIdentity,
         author: &str,
         request: command::Request,
         fence_term: u64,
+    ) -> impl Future<Output = Result<CommandReply, ServeError>> {
+        self.propose_with_fences(identity, author, request, fence_term, 0)
+    }
+
+    /// This is the only place that sets a command's header; a follower forwards it unchanged.
+    pub(super) async fn propose_with_fences(
+        &self,
+        identity: &CallerIdentity,
+        author: &str,
+        request: command::Request,
+        fence_term: u64,
+        fence_index: u64,
     ) -> Result<CommandReply, ServeError> {
         self.check_size(&request)?;
         let mut command = Command { header: None, request: Some(request) };
@@ -186,13 +214,23 @@ impl Member {
             username: identity.username.as_ref().to_owned(),
             auth_revision: identity.auth_revision,
             fence_term,
+            fence_index,
             time_ms: if self.config.backup.archives.is_empty() { 0 } else { archive::now_ms() },
             author: author.to_owned(),
         });
-        let outcome = self.consensus.propose(command).await.inspect_err(|_| {
+        let outcome = if !self.consensus.must_delegate(&command) {
+            let outcome = self.consensus.propose(command).await;
+            outcome.inspect(|outcome| self.publishing.assert_published(outcome.revision))
+        } else if !author.is_empty() && self.full_disk().is_some() {
+            // Only an API server names an author. Its caches have stopped with this member, so the
+            // controllers that read them must not keep their Lease.
+            Err(raft::ProposeError::NoLeader)
+        } else {
+            Box::pin(self.consensus.delegate(command)).await
+        };
+        let outcome = outcome.inspect_err(|_| {
             self.metrics.proposals_failed.fetch_add(1, Ordering::Relaxed);
         })?;
-        self.publishing.assert_published(outcome.revision);
         Ok(CommandReply { response: outcome.result?, revision: outcome.revision })
     }
 }

@@ -1,5 +1,5 @@
 //! Forwards each applied batch to the watch hub, the lease timer and the token cache, and runs the
-//! task that reads history for the hub.
+//! tasks that read history for the hub.
 //!
 //! Invariant: no event is lost between the start of consensus and the opening of the hub: the hub
 //! begins at the reader's revision, and publishing waits while it opens.
@@ -147,16 +147,32 @@ impl raft::Publisher for MemberPublisher {
 
 /// Reads history for the watchers that are behind, off the serving threads, until the member stops.
 pub(crate) async fn scan_history(member: Arc<Member>) {
+    let hub = member.hub();
+    run_hub_steps(&member, || hub.wait_for_scans(), Hub::scan_step).await;
+}
+
+/// Reads previous values for watchers, off the serving threads, until the member stops.
+pub(crate) async fn read_previous_values(member: Arc<Member>) {
+    let hub = member.hub();
+    run_hub_steps(&member, || hub.wait_for_previous_values(), Hub::previous_values_step).await;
+}
+
+/// Runs `step` on a blocking thread whenever `wait` returns.
+async fn run_hub_steps<F: Future<Output = ()>>(
+    member: &Member,
+    wait: impl Fn() -> F,
+    step: fn(&Hub) -> bool,
+) {
     let mut stopped = member.stopped();
     loop {
         tokio::select! {
             biased;
             _ = stopped.wait_for(|stopped| *stopped) => return,
-            () = member.hub().wait_for_scans() => {}
+            () = wait() => {}
         }
         let hub = member.hub().clone();
-        let step = member.read_blocking(move |_| Ok::<_, StorageError>(hub.scan_step()));
-        if let Err(error) = step.await {
+        let read = member.read_blocking(move |_| Ok::<_, StorageError>(step(&hub)));
+        if let Err(error) = read.await {
             tracing::warn!(%error, "failed to read history for watchers; their streams end");
         }
         // In a simulation the step runs on this thread, so yield to let other tasks run.

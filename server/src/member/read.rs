@@ -3,6 +3,7 @@
 //! Invariant: a linearizable read waits for the read index before it is authorized. Must not know:
 //! gRPC and HTTP.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
@@ -10,7 +11,8 @@ use proto::spliced;
 use proto::status::EtcdError;
 use raft::ReadIndexError;
 use store::auth::Call;
-use store::{Reader, StorageError, validate};
+use store::{ReadError, Reader, StorageError, validate};
+use tokio::sync::Semaphore;
 
 use super::Member;
 use super::auth::Caller;
@@ -19,6 +21,12 @@ use super::error::ServeError;
 impl Member {
     /// Waits until a local read sees everything that was committed before the call.
     pub(crate) async fn read_index(&self) -> Result<(), ReadIndexError> {
+        // The client should try another member at once, and not wait for its deadline. Without a
+        // majority that has space, this member is about to catch up.
+        let shortage = self.consensus.shortage();
+        if shortage.is_paused && !shortage.of_cluster {
+            return Err(ReadIndexError::NoLeader);
+        }
         let confirmed = self.consensus.read_index().await;
         if let Err(error) = &confirmed {
             let slow = matches!(error, ReadIndexError::TimedOut);
@@ -58,8 +66,7 @@ impl Member {
         // this read apply to it.
         let identity = self.authorize(caller, Call::Range(&request)).await?;
         let response = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
-            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
-            self.read_blocking(move |reader| reader.range(&request)).await?
+            self.read_in_turn(queue, move |reader| reader.range(&request)).await?
         } else {
             self.reader.range(&request)?
         };
@@ -82,14 +89,29 @@ impl Member {
         self.check_readable(caller)?;
         let identity = self.authorize(caller, Call::Txn(&request)).await?;
         let response = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
-            let _slot = queue.acquire().await.map_err(|_| EtcdError::Stopped)?;
-            self.read_blocking(move |reader| reader.read_txn(&request)).await?
+            self.read_in_turn(queue, move |reader| reader.read_txn(&request)).await?
         } else {
             self.reader.read_txn(&request)?
         };
         self.check_auth_revision(&identity)?;
         self.check_readable(caller)?;
         Ok(response)
+    }
+
+    /// Runs a long read once its queue has a free slot.
+    ///
+    /// *Cancellation*: a read that has begun continues, and keeps its slot until it ends.
+    async fn read_in_turn<T: Send + 'static>(
+        &self,
+        queue: &Arc<Semaphore>,
+        read: impl FnOnce(&Reader) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ServeError> {
+        let slot = Arc::clone(queue).acquire_owned().await.map_err(|_| EtcdError::Stopped)?;
+        let reading = self.read_blocking(move |reader| {
+            let _slot = slot;
+            read(reader)
+        });
+        Ok(reading.await?)
     }
 
     /// Runs a long read on a blocking thread, or in place if there is only one thread.

@@ -99,7 +99,7 @@ impl Member {
             list_queues: ListQueues::new(config.limits.concurrent_lists),
             snapshot_slots: Arc::new(Semaphore::new(config.limits.concurrent_snapshots)),
             health: StorageHealth::default(),
-            volumes: Volumes::new(),
+            volumes: Volumes::default(),
             upkeep: Default::default(),
             limiter: Default::default(),
             audit: Default::default(),
@@ -136,7 +136,7 @@ impl Member {
             client_urls: self.config.advertise_client_urls.iter().map(|u| u.text.clone()).collect(),
         };
         loop {
-            let confirmed = self.read_index().await;
+            let confirmed = self.consensus.read_index().await;
             if confirmed == Err(ReadIndexError::Stopped) {
                 return Err(EtcdError::Stopped.into());
             }
@@ -173,6 +173,7 @@ fn start_tasks(member: &Arc<Member>) {
     tokio::spawn(crate::member::tasks::time_compactions(Arc::clone(member)));
     tokio::spawn(crate::member::health::monitor_storage(Arc::clone(member)));
     tokio::spawn(crate::member::publish::scan_history(Arc::clone(member)));
+    tokio::spawn(crate::member::publish::read_previous_values(Arc::clone(member)));
     tokio::spawn(crate::member::history::run(Arc::clone(member)));
     tokio::spawn(crate::member::upkeep::run(Arc::clone(member)));
     if let Some(pause) = member.config.upkeep.verify_interval {

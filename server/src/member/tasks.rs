@@ -47,8 +47,9 @@ pub(crate) async fn monitor_leader_loss(member: Arc<Member>) {
     let mut leaderless_timeouts = 0;
     while tick(&mut ticks, &mut stopped).await {
         leaderless_timeouts = match member.leadership().leader {
-            Some(_) => 0,
-            None => leaderless_timeouts + 1,
+            // A member with a full disk gets no events, like one without a leader.
+            Some(_) if member.full_disk().is_none() => 0,
+            _ => leaderless_timeouts + 1,
         };
         let leaderless = leaderless_timeouts >= NO_LEADER_TIMEOUTS_MAX;
         member.leaderless.send_if_modified(|was| std::mem::replace(was, leaderless) != leaderless);

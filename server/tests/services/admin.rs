@@ -16,7 +16,7 @@ use services::etcdserverpb::watch_client::WatchClient;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::support::{TestMember, cluster_with, eventually, one_with};
+use crate::support::{TestMember, cluster_with, eventually, one_with, serve_when_ready, start};
 
 const FLAGS: &str = "--bcrypt-cost 4 --heartbeat-interval 100 --election-timeout 1000";
 const BLOCKED: &str = "etcdserver: client is blocked";
@@ -207,14 +207,15 @@ async fn rate_delays_writes_and_watches_but_neither_renewals_nor_other_users() {
 
 #[tokio::test]
 async fn first_limit_waits_until_every_member_is_known_to_support_it() {
-    let nodes = cluster_with(3, FLAGS).await;
-    let (leader, others): (Vec<_>, Vec<_>) =
-        nodes.iter().partition(|it| it.member.leadership().is_leader);
+    // The third member never starts. Otherwise the leader would raise the version by itself.
+    let network = raft::MemoryNetwork::new();
+    let started = vec![start(&network, 3, 0, FLAGS).await, start(&network, 3, 1, FLAGS).await];
+    let nodes = serve_when_ready(started).await;
+    let leader = Vec::from_iter(nodes.iter().filter(|it| it.member.leadership().is_leader));
     let change = Some(Change::RemoveQuota("/".into()));
     let removed =
         AdminClient::new(user(leader[0], "root")).limit_change(LimitChangeRequest { change }).await;
     assert_eq!(removed.unwrap_err().code(), Code::NotFound);
-    others[0].member.kill().await;
     let error = set_limit(user(leader[0], "root"), ["app", ""], block()).await.unwrap_err();
     assert!(error.message().contains("needs all members"), "{error}");
     assert_eq!(leader[0].member.reader().state_machine_version(), 1);

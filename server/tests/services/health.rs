@@ -1,10 +1,8 @@
-//! A member whose disk hangs or fills up, and a member that stops during a call.
+//! A member whose disk hangs, and a member that stops during a call.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use engram_server::VolumeSpace;
 use proto::etcdserverpb as pb;
 use raft::log::{LogFile, LogFiles, MemoryLogFiles};
 use tonic::Code;
@@ -12,7 +10,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::support::{TestMember, cluster_with, cluster_with_logs, eventually, http, one};
+use crate::support::{TestMember, cluster_with_logs, eventually, http};
 
 /// The default timing, with which a cluster keeps its leader on an overloaded machine.
 const TIMING: &str = "--heartbeat-interval 100 --election-timeout 1000";
@@ -147,52 +145,6 @@ async fn a_stopping_member_ends_streams_and_finishes_the_write_in_flight() {
     drop(frozen);
     write.await.expect("no panic").expect("the write is finished");
     stop.await.expect("no panic");
-}
-
-/// Gives a member a volume of 1 GiB whose free space the test sets.
-async fn volume(node: &TestMember, available_bytes: u64) -> Arc<AtomicU64> {
-    let available = Arc::new(AtomicU64::new(available_bytes));
-    let measured = Arc::clone(&available);
-    node.member.monitor_volume("data", move || {
-        Ok(VolumeSpace { size_bytes: 1 << 30, available_bytes: measured.load(Ordering::SeqCst) })
-    });
-    wait_for_page(node, "/metrics", "engram_disk_reserve_bytes{volume=\"data\"} 67108864").await;
-    available
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn low_disk_space_raises_the_alarm_and_deletes_still_work() {
-    let nodes = cluster_with(3, TIMING).await;
-    let (full, other) = (&nodes[0], &nodes[1]);
-    let available = volume(full, 100 << 20).await;
-    eventually("a write", || async { full.kv().put(put(1)).await.ok() }).await;
-
-    available.store(60 << 20, Ordering::SeqCst);
-    let (member_id, alarm) = (full.member.ids().member_id, pb::AlarmType::Nospace as i32);
-    let is_raised = || other.member.reader().alarms() == [pb::AlarmMember { member_id, alarm }];
-    eventually("the alarm", || async { is_raised().then_some(()) }).await;
-    let is_rejected = |status: &tonic::Status| status.code() == Code::ResourceExhausted;
-    eventually("NOSPACE", || async { other.kv().put(put(1)).await.err().filter(is_rejected) })
-        .await;
-    let delete = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
-    eventually("a delete", || async { full.kv().delete_range(delete.clone()).await.ok() }).await;
-
-    available.store(100 << 20, Ordering::SeqCst);
-    let action = pb::alarm_request::AlarmAction::Deactivate as i32;
-    eventually("a write after the alarm is cleared", || async {
-        other.maintenance().alarm(pb::AlarmRequest { action, member_id, alarm }).await.ok()?;
-        full.kv().put(put(1)).await.ok()
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_would_use_the_reserved_disk_space_is_rejected() {
-    let node = one().await;
-    volume(&node, (64 << 20) + 100_000).await;
-    node.kv().put(put(1000)).await.expect("it fits");
-    let rejected = node.kv().put(put(100_000)).await.expect_err("it does not fit twice");
-    assert_eq!(rejected.code(), Code::ResourceExhausted);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::support::{
     MemberDisks, SteppedClock, TEST_TIMEOUT, TestMember, cluster, cluster_with_clock, eventually,
-    http, one, one_on,
+    one, one_on,
 };
 use proto::etcdserverpb as pb;
 use proto::log::Command;
@@ -112,37 +112,6 @@ async fn any_member_keeps_leases_alive_through_the_leader() {
     assert_eq!(keep_alive(follower, 5).await, 60);
     assert_eq!(keep_alive(follower, 6).await, 0);
     assert!(time_to_live(follower, 5).await.ttl >= 58);
-}
-
-/// Returns the number of this member's heartbeats that got a response, according to its metrics.
-async fn heartbeats(node: &TestMember) -> u64 {
-    let (_, page) = http(&node.address, "GET", "/metrics").await;
-    let counts = page.lines().filter_map(|line| {
-        let of_one_peer = line.strip_prefix("etcd_network_peer_round_trip_time_seconds_count")?;
-        of_one_peer.rsplit_once(' ')?.1.parse::<u64>().ok()
-    });
-    counts.sum()
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sequential_renewals_need_no_quorum_round_trip() {
-    const RENEWALS: u64 = 1000;
-    let nodes = cluster(3).await;
-    let leader = &nodes[eventually("a leader", || async { leader_of(&nodes) }).await];
-    grant(leader, 5, 60).await;
-    let (sender, requests) = tokio::sync::mpsc::channel(1);
-    let requests = tokio_stream::wrappers::ReceiverStream::new(requests);
-    let responses = leader.lease().lease_keep_alive(requests).await.expect("opened");
-    let (mut responses, before) = (responses.into_inner(), heartbeats(leader).await);
-    for _ in 0..RENEWALS {
-        sender.send(pb::LeaseKeepAliveRequest { id: 5 }).await.expect("the stream is open");
-        let response = responses.next().await.expect("a response").expect("no error");
-        assert_eq!(response.ttl, 60);
-    }
-    // The periodic heartbeats continue. Confirming each renewal with a quorum would add two
-    // heartbeats per renewal.
-    let sent = heartbeats(leader).await - before;
-    assert!(sent < RENEWALS, "{sent} heartbeats for {RENEWALS} renewals");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use engram_server as server;
 use proto::etcdserverpb as pb;
-use raft::log::{LogFiles, MemoryLogFiles};
+use raft::log::{LogFiles, MemoryLogFiles, SyncTime};
 use raft::{MemoryNetwork, RuntimeChoice};
 use server::clock::{Clock, Moment, SystemClock};
 use server::config::{self, Endpoint};
@@ -112,13 +112,16 @@ pub(crate) struct MemberDisks {
     log_blocks: bool,
     clock: Arc<dyn Clock>,
     publish_gate: Option<PublishGate>,
+    /// The duration of a sync of a log whose operations do not block.
+    pub(crate) sync_takes: SyncTime,
 }
 
 impl MemberDisks {
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         let (engines, log_files) = (MemoryEngines::new(), MemoryLogFiles::new());
         let (engines, log_files) = (Arc::new(engines), Arc::new(log_files));
-        MemberDisks { engines, log_files, log_blocks: false, clock, publish_gate: None }
+        let sync_takes = Duration::from_millis(1).into();
+        MemberDisks { engines, log_files, log_blocks: false, clock, publish_gate: None, sync_takes }
     }
 
     /// Returns the same disks with another clock.
@@ -225,7 +228,7 @@ pub(crate) async fn cluster_on(
     serve_when_ready(started).await
 }
 
-async fn serve_when_ready(started: Vec<Arc<Member>>) -> Vec<TestMember> {
+pub(crate) async fn serve_when_ready(started: Vec<Arc<Member>>) -> Vec<TestMember> {
     let mut nodes = Vec::new();
     for member in started {
         member.ready().await.expect("the member gets ready");
@@ -269,7 +272,7 @@ pub(crate) async fn join_with(
     serve(member).await
 }
 
-async fn start_on(
+pub(crate) async fn start_on(
     network: &MemoryNetwork,
     size: usize,
     at: usize,
@@ -301,7 +304,7 @@ async fn start_as(
     // Tasks that block must not run on the test's runtime.
     let runtime = match disks.publish_gate.is_some() || disks.log_blocks {
         true => RuntimeChoice::Dedicated,
-        false => RuntimeChoice::Caller { sync_takes: Duration::from_millis(1).into() },
+        false => RuntimeChoice::Caller { sync_takes: disks.sync_takes.clone() },
     };
     let parts = MemberParts {
         engines: Arc::clone(&disks.engines) as _,

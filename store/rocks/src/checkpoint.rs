@@ -6,27 +6,32 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use rocksdb::DB;
 use store::StorageError;
-use store::engine::{Checkpoint, CheckpointFile, Space};
+use store::engine::{Checkpoint, CheckpointFile, Engine, Space};
 
 use crate::database::{Database, engine_error};
 use crate::exit::ExitSafeDb;
 use crate::files;
+use crate::manifest::{self, required_file_error};
 use crate::options::{Existence, RocksOptions, block_cache, database_options, families};
 
 /// The checksums of table files, by name. Table files never change and their numbers are never
 /// reused within a generation, so each is read only once instead of at every checkpoint.
 pub(crate) type Checksums = BTreeMap<String, CheckpointFile>;
 
+/// A function that opens a checkpoint's directory for reading.
+pub(crate) type OpenEngine = fn(&Path, &RocksOptions) -> Result<Arc<dyn Engine>, StorageError>;
+
 /// A RocksDB checkpoint. Dropping it deletes its directory.
 pub(crate) struct RocksCheckpoint {
     directory: PathBuf,
     files: Vec<CheckpointFile>,
     options: RocksOptions,
+    open_engine: OpenEngine,
     /// The checkpoint's database, opened read-only when a row is first requested.
     opened: OnceLock<ExitSafeDb>,
 }
@@ -37,6 +42,7 @@ impl RocksCheckpoint {
         directory: &Path,
         checksums: &Mutex<Checksums>,
         options: &RocksOptions,
+        open_engine: OpenEngine,
     ) -> Result<Self, StorageError> {
         // With the default threshold (0), all column families are first flushed atomically, so
         // there is no WAL to copy.
@@ -47,6 +53,7 @@ impl RocksCheckpoint {
             directory: directory.to_owned(),
             files: Vec::new(),
             options: *options,
+            open_engine,
             opened: OnceLock::new(),
         };
         created.files = created.describe(checksums)?;
@@ -59,7 +66,7 @@ impl RocksCheckpoint {
         for path in files::list_files(&self.directory)? {
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             let seen = checksums.lock().expect("the lock is not poisoned").get(name).cloned();
-            let file = seen.map_or_else(|| files::describe(&path), Ok)?;
+            let file = seen.map_or_else(|| describe_file(&path), Ok)?;
             if name.ends_with(".sst") {
                 known.insert(name.to_owned(), file.clone());
             }
@@ -73,6 +80,7 @@ impl RocksCheckpoint {
         if let Some(opened) = self.opened.get() {
             return Ok(opened);
         }
+        manifest::check(&self.directory)?;
         let database = database_options(&self.options, Existence::Required);
         let families = families(&self.options, &block_cache(1 << 20));
         let open =
@@ -106,6 +114,25 @@ impl Checkpoint for RocksCheckpoint {
         let row = db.get_pinned_cf(family, key).map_err(engine_error)?;
         Ok(row.map(|row| Bytes::copy_from_slice(&row)))
     }
+
+    fn open(&self) -> Result<Arc<dyn Engine>, StorageError> {
+        for file in &self.files {
+            let path = self.directory.join(&file.name);
+            if describe_file(&path)? != *file {
+                let problem = format!("{} has changed since it was written", path.display());
+                return Err(StorageError::Damaged(problem));
+            }
+        }
+        (self.open_engine)(&self.directory, &self.options)
+    }
+}
+
+/// Describes one of the member's own files, which must be readable.
+fn describe_file(path: &Path) -> Result<CheckpointFile, StorageError> {
+    files::describe(path).map_err(|error| match error {
+        StorageError::File { source, .. } => required_file_error(path, source),
+        other => other,
+    })
 }
 
 impl Drop for RocksCheckpoint {

@@ -160,7 +160,9 @@ impl Database {
         // cumulative, so only an increase matters.
         match self.database_number(properties::BACKGROUND_ERRORS)? - errors_before {
             0 => Ok(()),
-            errors => Err(StorageError::Engine(format!("{errors} failed background jobs"))),
+            errors => Err(StorageError::Engine(format!(
+                "{errors} failed background jobs; check the free disk space"
+            ))),
         }
     }
 

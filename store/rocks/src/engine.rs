@@ -10,10 +10,10 @@ use std::thread::Builder;
 
 use bytes::Bytes;
 use rocksdb::{DBRawIterator, ReadOptions, Snapshot};
-use store::StorageError;
 use store::engine::{
     Checkpoint, Direction, Engine, EngineSnapshot, ReadJob, Space, Visitor, WriteBatch,
 };
+use store::{DiskReserve, StorageError};
 
 use crate::checkpoint::{Checksums, RocksCheckpoint};
 use crate::database::{Database, read_error};
@@ -45,6 +45,7 @@ pub struct Rocks {
     /// Set when another generation has replaced this one. Its directory is then deleted when the
     /// last reader is done.
     retired: AtomicBool,
+    pub(crate) reserve: Option<Arc<dyn DiskReserve>>,
 }
 
 /// The cached file size and the bytes written since it was measured. It is cached because querying
@@ -75,9 +76,20 @@ impl Rocks {
             flushes_started: AtomicU64::new(0),
             flushes_finished: AtomicU64::new(0),
             retired: AtomicBool::new(false),
+            reserve: None,
         };
         rocks.measure()?;
         Ok(rocks)
+    }
+
+    /// Opens a checkpoint for reading. It runs beside the member's database, so it gets a small
+    /// cache and few open files.
+    pub(crate) fn open_checkpoint(
+        path: &Path,
+        options: &RocksOptions,
+    ) -> Result<Arc<dyn Engine>, StorageError> {
+        let options = RocksOptions { block_cache_bytes: 4 << 20, open_files_max: 64, ..*options };
+        Ok(Arc::new(Self::open_as(path, &options, Existence::ReadOnly)?))
     }
 
     /// Marks the engine's directory for removal once the last reader has dropped the engine.
@@ -93,6 +105,23 @@ impl Rocks {
         self.database.as_ref().expect("the database is there until the engine is dropped")
     }
 
+    /// Draws on the reserve for a flush, and for the compaction that may follow it.
+    fn draw_on_reserve(&self) {
+        let bytes_max = self.options.write_buffer_bytes as u64 / 5 * 6;
+        self.reserve.iter().for_each(|it| it.make_available(bytes_max.min(2 * self.file_bytes())));
+    }
+
+    fn verify_files(&self) -> Result<(), StorageError> {
+        let verify = || self.database().verify_files();
+        // A compaction can delete a file during one attempt, but not the same file during the next.
+        match verify() {
+            Err(error) if verify().is_err_and(|it| it.to_string() == error.to_string()) => {
+                Err(error)
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn measure(&self) -> Result<(), StorageError> {
         self.sizes.total_bytes.store(self.database().file_bytes()?, Ordering::Relaxed);
         self.sizes.written_bytes.store(0, Ordering::Relaxed);
@@ -106,6 +135,8 @@ impl Engine for Rocks {
         let bytes = batch.bytes() as u64;
         let written = self.sizes.written_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
         if written >= SIZES_AFTER_BYTES {
+            // RocksDB starts a flush by itself when its buffers are full.
+            self.draw_on_reserve();
             self.measure()?;
         }
         Ok(())
@@ -187,6 +218,7 @@ impl Engine for Rocks {
 
     fn flush(&self) -> Result<(), StorageError> {
         self.flushes_started.fetch_add(1, Ordering::SeqCst);
+        self.draw_on_reserve();
         let flushed = self.database().flush();
         self.flushes_finished.fetch_add(1, Ordering::SeqCst);
         flushed?;
@@ -200,14 +232,7 @@ impl Engine for Rocks {
 
     fn begin_verification(&self) -> Result<(), StorageError> {
         self.database().empty_cache(self.options.block_cache_bytes);
-        let verify = || self.database().verify_files();
-        // A compaction can delete a file during one attempt, but not the same file during the next.
-        match verify() {
-            Err(error) if verify().is_err_and(|it| it.to_string() == error.to_string()) => {
-                Err(error)
-            }
-            _ => Ok(()),
-        }
+        self.verify_files()
     }
 
     fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
@@ -215,12 +240,21 @@ impl Engine for Rocks {
     }
 
     fn checkpoint(&self, dir: &Path) -> Result<Box<dyn Checkpoint>, StorageError> {
-        let created =
-            RocksCheckpoint::create(self.database(), dir, &self.checksums, &self.options)?;
+        self.draw_on_reserve();
+        // RocksDB reports a missing table as an ordinary error, and not as damage.
+        self.verify_files()?;
+        let created = RocksCheckpoint::create(
+            self.database(),
+            dir,
+            &self.checksums,
+            &self.options,
+            Self::open_checkpoint,
+        )?;
         Ok(Box::new(created))
     }
 
     fn reclaim(&self) -> Result<(), StorageError> {
+        self.draw_on_reserve();
         self.database().flush()?;
         self.database().compact_all()?;
         self.measure()
@@ -242,6 +276,11 @@ struct RocksSnapshot<'a> {
 }
 
 impl EngineSnapshot for RocksSnapshot<'_> {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        let row = self.snapshot.get_cf(self.database.family(space), key).map_err(read_error)?;
+        Ok(row.map(Bytes::from))
+    }
+
     fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError> {
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(to);

@@ -32,6 +32,7 @@ pub struct RocksEngines {
 struct EnginesState {
     root: PathBuf,
     options: RocksOptions,
+    reserve: std::sync::OnceLock<Arc<dyn store::DiskReserve>>,
     /// The open current generation, kept so that it can be retired when another replaces it.
     current: Mutex<Weak<Rocks>>,
     /// A token held by the active checkpoint sink, so that only one exists at a time.
@@ -45,10 +46,18 @@ impl RocksEngines {
         let shared = EnginesState {
             root: root.into(),
             options,
+            reserve: std::sync::OnceLock::new(),
             current: Mutex::default(),
             receiving: Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
+    }
+
+    /// Draws on `reserve` before a generation writes files.
+    #[must_use]
+    pub fn with_reserve(self, reserve: Arc<dyn store::DiskReserve>) -> Self {
+        self.shared.reserve.get_or_init(|| reserve);
+        self
     }
 }
 
@@ -92,10 +101,18 @@ impl Engines for RocksEngines {
         }
         let guard = Arc::new(());
         *receiving = Arc::downgrade(&guard);
+        if let Some(reserve) = self.shared.reserve.get() {
+            reserve.make_available(self.shared.options.write_buffer_bytes as u64);
+        }
         let directory = self.shared.root.join(RECEIVING);
         files::remove_directory(&directory)?;
         files::create_directory(&directory)?;
-        Ok(Box::new(RocksSink { shared: Arc::clone(&self.shared), directory, _guard: guard }))
+        Ok(Box::new(RocksSink {
+            shared: Arc::clone(&self.shared),
+            directory,
+            synced: None,
+            _guard: guard,
+        }))
     }
 }
 
@@ -105,7 +122,9 @@ impl EnginesState {
     }
 
     fn open(&self, generation: u64, existence: Existence) -> Result<Rocks, StorageError> {
-        Rocks::open_as(&self.directory(generation), &self.options, existence)
+        let mut rocks = Rocks::open_as(&self.directory(generation), &self.options, existence)?;
+        rocks.reserve = self.reserve.get().cloned();
+        Ok(rocks)
     }
 
     /// Opens generation 1 of a member that has no pointer yet.
@@ -187,7 +206,26 @@ fn parse_pointer(bytes: &[u8]) -> Option<u64> {
 struct RocksSink {
     shared: Arc<EnginesState>,
     directory: PathBuf,
+    /// The files as they were verified and synced, unless one has changed since.
+    synced: Option<Vec<CheckpointFile>>,
     _guard: Arc<()>,
+}
+
+impl RocksSink {
+    fn verify_and_sync(&mut self, expected: &[CheckpointFile]) -> Result<(), StorageError> {
+        if self.synced.as_deref() == Some(expected) {
+            return Ok(());
+        }
+        verify(&self.directory, expected)?;
+        for path in files::list_files(&self.directory)? {
+            File::open(&path)
+                .and_then(|file| file.sync_all())
+                .map_err(|error| StorageError::file("sync", &path, error))?;
+        }
+        files::sync_directory(&self.directory)?;
+        self.synced = Some(expected.to_vec());
+        Ok(())
+    }
 }
 
 impl CheckpointSink for RocksSink {
@@ -195,6 +233,7 @@ impl CheckpointSink for RocksSink {
         if !files::is_plain_name(name) {
             return Err(StorageError::Received(format!("unacceptable file name {name:?}")));
         }
+        self.synced = None;
         let path = self.directory.join(name);
         OpenOptions::new()
             .create(true)
@@ -210,20 +249,20 @@ impl CheckpointSink for RocksSink {
         if !files::is_plain_name(name) {
             return Ok(());
         }
+        self.synced = None;
         files::remove_file(&self.directory.join(name))
     }
 
+    fn open(&mut self, expected: &[CheckpointFile]) -> Result<Arc<dyn Engine>, StorageError> {
+        self.verify_and_sync(expected)?;
+        Rocks::open_checkpoint(&self.directory, &self.shared.options)
+    }
+
     fn finish(
-        self: Box<Self>,
+        mut self: Box<Self>,
         expected: &[CheckpointFile],
     ) -> Result<Arc<dyn Engine>, StorageError> {
-        verify(&self.directory, expected)?;
-        for path in files::list_files(&self.directory)? {
-            File::open(&path)
-                .and_then(|file| file.sync_all())
-                .map_err(|error| StorageError::file("sync", &path, error))?;
-        }
-        files::sync_directory(&self.directory)?;
+        self.verify_and_sync(expected)?;
         let engine = self.shared.install(&self.directory)?;
         Ok(engine)
     }

@@ -43,11 +43,11 @@ pub(crate) fn verify(database: &Path) -> Result<(), StorageError> {
 /// Converts the error of reading a file that must exist. A damaged pointer gives an invalid name.
 pub(crate) fn required_file_error(path: &Path, error: io::Error) -> StorageError {
     use io::ErrorKind::{InvalidData, InvalidInput, IsADirectory, NotFound};
-    match error.kind() {
-        NotFound | InvalidData | InvalidInput | IsADirectory => {
-            StorageError::Damaged(format!("{}: {error}", path.display()))
-        }
-        _ => StorageError::file("read", path, error),
+    let is_wrong = matches!(error.kind(), NotFound | InvalidData | InvalidInput | IsADirectory);
+    if is_wrong || error.raw_os_error() == Some(store::EIO) {
+        StorageError::Damaged(format!("{}: {error}", path.display()))
+    } else {
+        StorageError::file("read", path, error)
     }
 }
 

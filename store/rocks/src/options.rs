@@ -122,7 +122,7 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
             // scans do not skip over the tombstones every time.
             family.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
             // A RocksDB compaction frees its input only when it ends, so it must fit into the disk
-            // reserve; otherwise no defragmentation could clear NOSPACE. With a small first level,
+            // reserve; otherwise no defragmentation could free space. With a small first level,
             // the deletions of one flush are split up before they are merged with the files that
             // hold their rows.
             let share = if space == Space::Meta { 8 } else { 1 };

@@ -1,5 +1,9 @@
 //! Applies lease grants, revocations and checkpoints. All times come from the commands; this module
 //! reads no clock.
+//!
+//! A client may revoke a lease and grant its ID again while the leader's expiry or checkpoint of
+//! the old lease is on its way. Those commands therefore have a fence index, and leave a lease
+//! alone that was granted after it.
 
 use proto::etcdserverpb::{LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest};
 use proto::status::EtcdError;
@@ -7,10 +11,9 @@ use proto::status::EtcdError;
 use super::{CommandFailure, EntryApplier};
 use crate::counters::OperationCounts;
 use crate::engine::Space;
-use crate::format::codec;
 use crate::format::layout::lease_name;
 use crate::format::records::LeaseRecord;
-use crate::limits::LEASE_TTL_MAX_S;
+use crate::limits::{LEASE_FENCE_VERSION, LEASE_TTL_MAX_S};
 use crate::outcome::Response;
 use crate::types::LeaseId;
 
@@ -31,7 +34,9 @@ impl EntryApplier {
         if self.root.leases.contains(id) {
             return Err(EtcdError::LeaseExists.into());
         }
-        self.set_lease(id, LeaseRecord { granted_ttl_s: grant.ttl, remaining_ttl_s: 0 });
+        let records_index = self.root.state_machine_version >= LEASE_FENCE_VERSION;
+        let granted_index = if records_index { self.log_id.index } else { 0 };
+        self.set_lease(id, LeaseRecord { granted_index, ..LeaseRecord::new(grant.ttl, 0) });
         Ok(Response::LeaseGrant { id, ttl: grant.ttl })
     }
 
@@ -40,9 +45,10 @@ impl EntryApplier {
     pub(super) fn lease_revoke(
         &mut self,
         revoke: &LeaseRevokeRequest,
+        fence_index: u64,
     ) -> Result<Response, CommandFailure> {
         let id = LeaseId(revoke.id);
-        if !self.root.leases.contains(id) {
+        if self.root.leases.record_as_of(id, fence_index).is_none() {
             return Err(EtcdError::LeaseNotFound.into());
         }
         let keys = self.root.leases.keys(id);
@@ -61,13 +67,13 @@ impl EntryApplier {
     pub(super) fn lease_checkpoint(
         &mut self,
         checkpoint: &LeaseCheckpointRequest,
+        fence_index: u64,
     ) -> Result<Response, CommandFailure> {
         for checkpoint in &checkpoint.checkpoints {
             let id = LeaseId(checkpoint.id);
-            if let Some(lease) = self.root.leases.get(id) {
-                let granted_ttl_s = lease.granted_ttl_s;
-                let remaining_ttl_s = checkpoint.remaining_ttl.min(granted_ttl_s).max(0);
-                self.set_lease(id, LeaseRecord { granted_ttl_s, remaining_ttl_s });
+            if let Some(lease) = self.root.leases.record_as_of(id, fence_index) {
+                let remaining_ttl_s = checkpoint.remaining_ttl.min(lease.granted_ttl_s).max(0);
+                self.set_lease(id, LeaseRecord { remaining_ttl_s, ..lease });
             }
         }
         Ok(Response::LeaseCheckpoint)
@@ -75,6 +81,6 @@ impl EntryApplier {
 
     pub(super) fn set_lease(&mut self, id: LeaseId, record: LeaseRecord) {
         self.root.leases.set(id, record);
-        self.write_row(Space::Leases, &lease_name(id), codec::encode(&record));
+        self.write_row(Space::Leases, &lease_name(id), record.encode());
     }
 }

@@ -29,12 +29,11 @@ use crate::format::records::{COMPACTION_NAME, CompactionRecord, LeaseRecord};
 use crate::format::summary::{SUMMARIES_END, SUMMARY_PREFIX};
 use crate::index::{HistoryRow, KeyIndex, KeyState};
 use crate::outcome::{AuthEffect, Response};
-use crate::recent_rows::RecentRows;
 use crate::types::{LeaseId, Revision, RowRevision};
 
 /// Stands for a lease that a copied key refers to, until the lease itself is copied. A copied lease
 /// has no remaining TTL.
-const UNKNOWN_LEASE: LeaseRecord = LeaseRecord { granted_ttl_s: 60, remaining_ttl_s: 60 };
+const UNKNOWN_LEASE: LeaseRecord = LeaseRecord::new(60, 60);
 
 type Applied<T = Response> = Result<T, CommandFailure>;
 
@@ -121,8 +120,7 @@ impl EntryApplier {
         let root = &mut self.root;
         root.leases.clone().attached_keys().for_each(|key| root.leases.attach(key, LeaseId(0)));
         (root.index, root.history_bytes, root.finished) = (KeyIndex::new(), 0, compacted);
-        root.hashes = Arc::default();
-        root.recent_rows = Arc::new(RecentRows::new(root.engine.row_cache_bytes()));
+        root.discard_earlier_roots();
         Ok(self.jump_to(compacted))
     }
 
@@ -213,16 +211,13 @@ impl EntryApplier {
 
     fn copy_leases(&mut self, leases: &MirroredLeases) -> Applied {
         for lease in &leases.granted {
-            self.set_lease(
-                LeaseId(lease.id),
-                LeaseRecord { granted_ttl_s: lease.ttl_s, remaining_ttl_s: 0 },
-            );
+            self.set_lease(LeaseId(lease.id), LeaseRecord::new(lease.ttl_s, 0));
         }
         for &id in &leases.ended {
             if self.root.leases.contains(LeaseId(id))
                 && self.root.leases.keys(LeaseId(id)).is_empty()
             {
-                self.lease_revoke(&LeaseRevokeRequest { id })?;
+                self.lease_revoke(&LeaseRevokeRequest { id }, 0)?;
             }
         }
         Ok(Response::Mirrored)

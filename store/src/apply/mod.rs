@@ -161,7 +161,9 @@ impl EntryApplier {
             unsupported("the log holds a command that this release does not know")
         })?;
         let result = match self.admit(command.header.as_ref(), request) {
-            Ok(()) => self.apply_request(request),
+            Ok(()) => {
+                self.apply_request(request, command.header.as_ref().map_or(0, |it| it.fence_index))
+            }
             Err(rejection) => Err(rejection.into()),
         };
         let result = match result {
@@ -201,7 +203,11 @@ impl EntryApplier {
         self.permit(header, request)
     }
 
-    fn apply_request(&mut self, request: &command::Request) -> Result<Response, CommandFailure> {
+    fn apply_request(
+        &mut self,
+        request: &command::Request,
+        fence_index: u64,
+    ) -> Result<Response, CommandFailure> {
         use command::Request;
         match request {
             Request::Put(put) => self.put(put),
@@ -209,8 +215,8 @@ impl EntryApplier {
             Request::Txn(txn) => self.txn(txn),
             Request::Compaction(compaction) => self.compaction(compaction),
             Request::LeaseGrant(grant) => self.lease_grant(grant),
-            Request::LeaseRevoke(revoke) => self.lease_revoke(revoke),
-            Request::LeaseCheckpoint(checkpoint) => self.lease_checkpoint(checkpoint),
+            Request::LeaseRevoke(revoke) => self.lease_revoke(revoke, fence_index),
+            Request::LeaseCheckpoint(checkpoint) => self.lease_checkpoint(checkpoint, fence_index),
             Request::Alarm(alarm) => Ok(self.alarm(alarm)),
             Request::MemberAttributes(attributes) => Ok(self.member_attributes(attributes)),
             Request::StateMachineVersion(raise) => {
@@ -243,7 +249,7 @@ impl EntryApplier {
     /// Returns a view that includes the writes made so far by this entry and the current command.
     fn view(&self) -> View<'_> {
         let revision = self.visible_revision();
-        View { root: &self.root, pending: &self.pending, revision, oldest: None }
+        View { root: &self.root, pending: &self.pending, revision, pinned: None }
     }
 
     /// Returns the revision that a read within the current command sees and reports.

@@ -32,6 +32,12 @@ pub trait Checkpoint: Send + Sync {
 
     /// Reads a row from the checkpoint, as a member that installs the checkpoint would see it.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
+
+    /// Checks that the files still match their descriptions, and opens them for reading. The
+    /// engine must be dropped before the checkpoint.
+    ///
+    /// *Errors*: [`StorageError::Damaged`] if a file has changed or cannot be read.
+    fn open(&self) -> Result<Arc<dyn Engine>, StorageError>;
 }
 
 /// Receives the files of a checkpoint into a generation that is not current yet.
@@ -47,6 +53,13 @@ pub trait CheckpointSink: Send {
 
     /// Removes a file that is not needed. It is not an error if the file was never received.
     fn discard(&mut self, name: &str) -> Result<(), StorageError>;
+
+    /// Verifies the received files against `expected`, and opens them for reading without changing
+    /// the current generation. The engine must be dropped before the sink is used again.
+    ///
+    /// *Errors*: [`StorageError::Received`] as for [`CheckpointSink::finish`], or any error of
+    /// opening an engine.
+    fn open(&mut self, expected: &[CheckpointFile]) -> Result<Arc<dyn Engine>, StorageError>;
 
     /// Verifies the received files against `expected`, makes the generation durable and current,
     /// and opens it.

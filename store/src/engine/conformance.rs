@@ -529,6 +529,8 @@ pub fn a_snapshot_keeps_its_rows(subject: &mut dyn EngineUnderTest) {
         };
         snapshot.scan(Space::KeyValues, b"z", &mut visit).expect("scans");
         assert_eq!(rows, [b"aold", b"cold"]);
+        let get = |key| snapshot.get(Space::KeyValues, key).expect("reads");
+        assert_eq!((get(b"a"), get(b"b")), (Some("old".into()), None));
         let mut batch = WriteBatch::new();
         batch.delete(Space::KeyValues, "a");
         batch.put(Space::KeyValues, "b", "new");

@@ -179,6 +179,10 @@ impl Engine for Memory {
 }
 
 impl EngineSnapshot for Image {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        Ok(Image::get(self, space, key))
+    }
+
     fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError> {
         let _ = self.range(space, &[], Some(to)).try_for_each(|(key, value)| visit(key, value));
         Ok(())
@@ -292,6 +296,10 @@ impl Checkpoint for MemoryCheckpoint {
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
         Ok(self.image.get(space, key))
     }
+
+    fn open(&self) -> Result<Arc<dyn Engine>, StorageError> {
+        Ok(Arc::new(Memory::from_image(self.image.clone())))
+    }
 }
 
 /// A member's in-memory engine generations. Clones share state, so a clone that outlives a
@@ -341,6 +349,20 @@ struct MemorySink {
     received: BTreeMap<String, BytesMut>,
 }
 
+impl MemorySink {
+    fn decode(&self, expected: &[CheckpointFile]) -> Result<Memory, StorageError> {
+        let copy = |(name, bytes): (&String, &BytesMut)| (name.clone(), bytes.clone().freeze());
+        let received: BTreeMap<String, Bytes> = self.received.iter().map(copy).collect();
+        let mut expected = expected.to_vec();
+        expected.sort_by(|one, other| one.name.cmp(&other.name));
+        let matches = received.iter().map(|(name, bytes)| describe_file(name, bytes)).eq(expected);
+        let image = Image::decode(received)
+            .filter(|_| matches)
+            .ok_or_else(|| StorageError::Received("the rows differ from the announced".into()))?;
+        Ok(Memory::from_image(image))
+    }
+}
+
 impl CheckpointSink for MemorySink {
     fn write(&mut self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), StorageError> {
         let received = self.received.entry(name.to_owned()).or_default();
@@ -358,19 +380,15 @@ impl CheckpointSink for MemorySink {
         Ok(())
     }
 
+    fn open(&mut self, expected: &[CheckpointFile]) -> Result<Arc<dyn Engine>, StorageError> {
+        Ok(Arc::new(self.decode(expected)?))
+    }
+
     fn finish(
         self: Box<Self>,
         expected: &[CheckpointFile],
     ) -> Result<Arc<dyn Engine>, StorageError> {
-        let received = self.received.into_iter().map(|(name, bytes)| (name, bytes.freeze()));
-        let received: BTreeMap<String, Bytes> = received.collect();
-        let mut expected = expected.to_vec();
-        expected.sort_by(|one, other| one.name.cmp(&other.name));
-        let matches = received.iter().map(|(name, bytes)| describe_file(name, bytes)).eq(expected);
-        let image = Image::decode(received)
-            .filter(|_| matches)
-            .ok_or_else(|| StorageError::Received("the rows differ from the announced".into()))?;
-        let memory = Memory::from_image(image);
+        let memory = self.decode(expected)?;
         let mut current = self.engines.current.lock().expect("no code panics while it holds it");
         *current = memory.clone();
         Ok(Arc::new(memory))

@@ -91,7 +91,10 @@ pub enum Direction {
 }
 
 /// A point-in-time view of an engine's rows, which later writes do not affect.
-pub trait EngineSnapshot {
+pub trait EngineSnapshot: Send + Sync {
+    /// Returns the value of a key.
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError>;
+
     /// Visits the rows of a space with `key < to` in ascending order, until the visitor breaks.
     fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError>;
 }

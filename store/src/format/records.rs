@@ -5,8 +5,11 @@
 //! Each type is a disk format with a golden test. Changing one requires a new type and a way to
 //! read the old format.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::codec;
+use crate::error::StorageError;
 use crate::types::LogId;
 
 /// The name of the row that holds the [`StateRecord`].
@@ -92,19 +95,45 @@ pub(crate) struct SummariesRecord {
 
 /// The stored form of a lease. Its keys are not stored here; they are recovered from the key-values
 /// when the store opens.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseRecord {
     /// The granted TTL, in seconds.
     pub(crate) granted_ttl_s: i64,
     /// The remaining TTL at the last checkpoint, in seconds. 0 means that there is no checkpoint
     /// and the full TTL applies.
     pub(crate) remaining_ttl_s: i64,
+    /// The log index of the grant, which tells this lease from an earlier lease with the same ID.
+    /// It is 0 if the lease was copied, or granted before state machine version 4.
+    pub(crate) granted_index: u64,
+}
+
+impl LeaseRecord {
+    /// Returns a record without the index of a grant.
+    pub(crate) const fn new(granted_ttl_s: i64, remaining_ttl_s: i64) -> Self {
+        Self { granted_ttl_s, remaining_ttl_s, granted_index: 0 }
+    }
+
+    /// Encodes the record. An index of 0 is left out, which is the form of release 0.3.0.
+    pub(crate) fn encode(&self) -> Bytes {
+        match self.granted_index {
+            0 => codec::encode(&(self.granted_ttl_s, self.remaining_ttl_s)),
+            index => codec::encode(&(self.granted_ttl_s, self.remaining_ttl_s, index)),
+        }
+    }
+
+    /// Decodes a record with or without an index.
+    pub(crate) fn decode(row: &[u8]) -> Result<Self, StorageError> {
+        if let Ok((granted_ttl_s, remaining_ttl_s, granted_index)) = codec::decode("a lease", row) {
+            return Ok(Self { granted_ttl_s, remaining_ttl_s, granted_index });
+        }
+        let (granted_ttl_s, remaining_ttl_s) = codec::decode("a lease", row)?;
+        Ok(Self::new(granted_ttl_s, remaining_ttl_s))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::codec;
 
     /// Returns the encoded record without its envelope, which the codec's own tests cover.
     fn body<T: Serialize>(record: &T) -> Vec<u8> {
@@ -136,7 +165,11 @@ mod tests {
         assert_eq!(body(&membership), [1, 2, 2, 3, 4]);
         assert_eq!(body(&RemovedRecord { member_ids: vec![7, 300] }), [2, 7, 0xfb, 0x2c, 1]);
         assert_eq!(body(&CompactionRecord { finished: 5 }), [10]);
-        assert_eq!(body(&LeaseRecord { granted_ttl_s: 60, remaining_ttl_s: 3 }), [120, 6]);
+        for (granted_index, expected) in [(0, &[120, 6][..]), (9, &[120, 6, 9][..])] {
+            let lease = LeaseRecord { granted_index, ..LeaseRecord::new(60, 3) };
+            assert_eq!(&lease.encode()[5..], expected);
+            assert_eq!(LeaseRecord::decode(&lease.encode()).expect("own"), lease);
+        }
     }
 
     #[test]

@@ -6,18 +6,17 @@
 
 use std::ops::ControlFlow;
 
-use arc_swap::ArcSwap;
 use proto::archive::Position;
 use proto::etcdserverpb::AlarmMember;
 use proto::log::MemberAttributes;
 
+use super::pinned::PinnedReader;
 use crate::auth::AuthState;
 use crate::engine::{EngineSnapshot, Space};
 use crate::error::StorageError;
 use crate::format::layout::first_name;
 use crate::format::summary::{RowSummary, summary_name};
 use crate::leases::LeaseInfo;
-use crate::limits::READ_ATTEMPTS_MAX;
 use crate::root::Root;
 use crate::types::{LogId, MemberId, Revision};
 
@@ -54,7 +53,15 @@ pub struct Export<'a> {
     rows: Box<dyn EngineSnapshot + 'a>,
 }
 
-impl Export<'_> {
+impl<'a> Export<'a> {
+    /// Creates the export of a pinned state. *Errors*: the state is an incomplete copy.
+    pub(super) fn new(pinned: PinnedReader<'a>) -> Result<Self, StorageError> {
+        if pinned.root.controls.is_seeding() {
+            return Err(StorageError::Engine("the copy of the source is incomplete".into()));
+        }
+        Ok(Self { root: pinned.root, rows: pinned.rows })
+    }
+
     /// Returns the position of the state in a backup archive, without a time.
     pub fn position(&self) -> Position {
         self.root.position()
@@ -107,28 +114,6 @@ impl Export<'_> {
         scanned.inspect_err(|error| self.root.record_damage(error))?;
         visited.map(|()| head(self.root))
     }
-}
-
-/// Calls `read` with the current state.
-///
-/// *Errors*: the errors of `read`, or `Engine` if compactions are so frequent that no consistent
-/// state can be captured.
-pub(crate) fn with_export<T, E: From<StorageError>>(
-    published: &ArcSwap<Root>,
-    read: impl FnOnce(&Export<'_>) -> Result<T, E>,
-) -> Result<T, E> {
-    for _ in 0..READ_ATTEMPTS_MAX {
-        let root = published.load_full();
-        if root.controls.is_seeding() {
-            return Err(StorageError::Engine("the copy of the source is incomplete".into()).into());
-        }
-        let rows = root.engine.snapshot();
-        // Order: rows are removed only after a root with their compacted revision is published.
-        if published.load().compacted <= root.compacted {
-            return read(&Export { root: &root, rows });
-        }
-    }
-    Err(StorageError::Engine("the history is compacted too often to be copied".into()).into())
 }
 
 fn head(root: &Root) -> ExportedHead {

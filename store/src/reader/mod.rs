@@ -1,16 +1,16 @@
 //! Reads from the last published state. A reader is cheap to clone and never blocks the writer.
 //!
 //! Invariant: each response comes from a single root. A compaction can remove rows that an older
-//! root still refers to, so a read checks the newest root afterwards. If it may have missed rows,
-//! it is retried on that root, or fails as compacted if it requested a specific revision.
+//! root still refers to. A read that misses a row is repeated once, on the newest root with its
+//! rows [pinned], so a compaction never fails a read of the current revision.
 
 pub(crate) mod export;
 mod history;
+pub(crate) mod pinned;
 mod prefix_sizes;
 mod read_txn;
 mod verify;
 
-use std::cell::Cell;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -27,12 +27,11 @@ use proto::status::EtcdError;
 use crate::auth::{AuthCaller, AuthState, Call, permit};
 use crate::compaction_hashes::HashKv;
 use crate::counters::OperationCounts;
-use crate::engine::Checkpoint;
+use crate::engine::{Checkpoint, EngineSnapshot};
 use crate::error::StorageError;
 use crate::event::{EventLimits, RevisionEvents};
 use crate::hash;
 use crate::leases::LeaseInfo;
-use crate::limits::READ_ATTEMPTS_MAX;
 use crate::open;
 use crate::range;
 use crate::read_error::ReadError;
@@ -68,6 +67,13 @@ impl Reader {
     /// rejected; reads at it are allowed.
     pub fn compacted_revision(&self) -> Revision {
         Revision(self.published.load().compacted)
+    }
+
+    /// Returns the oldest revision that [`Reader::events`] accepts. This is the compacted revision,
+    /// except in an incomplete copy, which may still lack changes of that revision.
+    pub fn oldest_event_revision(&self) -> Revision {
+        let root = self.published.load();
+        Revision(root.compacted + i64::from(root.controls.is_seeding()))
     }
 
     /// Returns the revision of the last physical compaction that this member finished, or -1 if
@@ -162,7 +168,7 @@ impl Reader {
     ///
     /// *Shape*: complete revisions in ascending order; the caller continues after the last one.
     /// `to` is capped at the current revision. *Errors*: [`ReadError::Compacted`] if `from` is
-    /// below the compacted revision. Starting at the compacted revision is allowed.
+    /// below [`Reader::oldest_event_revision`], which the error then names.
     pub fn events(
         &self,
         from: Revision,
@@ -195,14 +201,12 @@ impl Reader {
         if let Some(hash) = self.hash_before_compaction(revision)? {
             return Ok(hash);
         }
-        self.read_consistently(|view| {
+        self.scan_pinned(|view, rows| {
             if revision.0 < 0 {
                 return Ok(hash::empty_hash(view.root, revision));
             }
             let (revision, _) = view.resolve_revision(revision.0)?;
-            // The hash covers the whole history, so any concurrent compaction invalidates it.
-            view.record_oldest_revision(view.root.compacted);
-            Ok(hash::hash_kv(view.root, revision, view.root.compacted)?)
+            Ok(hash::hash_kv(view.root, rows, revision, view.root.compacted)?)
         })
     }
 
@@ -226,11 +230,15 @@ impl Reader {
         else {
             return Ok(known);
         };
-        let hash = hash::hash_kv(&root, revision.0, before);
-        let hash = hash.inspect_err(|error| root.record_damage(error))?;
-        // Order: no row is removed until the hash is cached. If it has been cached in the meantime,
-        // this scan may have missed rows, so prefer the cached hash.
-        Ok(self.root().hashes.known(revision).or(Some(hash)))
+        let rows = root.engine.snapshot();
+        // Order: no row is removed while the hash is due, so the snapshot is complete if the hash
+        // is still due afterwards.
+        let hashes = Arc::clone(&self.root().hashes);
+        if hashes.previous_compacted_revision(revision).is_none() {
+            return Ok(hashes.known(revision));
+        }
+        let hash = hash::hash_kv(&root, &*rows, revision.0, before);
+        Ok(Some(hash.inspect_err(|error| root.record_damage(error))?))
     }
 
     /// Computes a checksum of all replicated state. It is equal on members that have applied the
@@ -239,18 +247,14 @@ impl Reader {
     /// *Errors*: the same as [`Reader::hash_kv`]. Reads everything, so do not call it on an async
     /// thread.
     pub fn hash(&self) -> Result<u32, ReadError> {
-        self.read_consistently(|view| {
-            view.record_oldest_revision(view.root.compacted);
-            Ok(hash::hash_state(view.root)?)
-        })
+        self.scan_pinned(|view, rows| Ok(hash::hash_state(view.root, rows)?))
     }
 
     /// Returns the current position, and a checksum like [`Reader::hash`] of the state that a
     /// backup preserves.
     pub fn hash_restorable(&self) -> Result<(Position, u32), ReadError> {
-        self.read_consistently(|view| {
-            view.record_oldest_revision(view.root.compacted);
-            Ok((view.root.position(), hash::hash_restorable(view.root)?))
+        self.scan_pinned(|view, rows| {
+            Ok((view.root.position(), hash::hash_restorable(view.root, rows)?))
         })
     }
 
@@ -273,7 +277,7 @@ impl Reader {
         &self,
         read: impl FnOnce(&Export<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        export::with_export(&self.published, read)
+        read(&Export::new(self.pin_source().pin()?)?)
     }
 
     /// Returns the limits on clients. The pointer changes whenever they do.
@@ -341,6 +345,11 @@ impl Reader {
         self.published.load().sizes()
     }
 
+    /// Returns the size of the engine's files, including the writes that are not flushed yet.
+    pub fn file_bytes(&self) -> u64 {
+        self.published.load().engine.file_bytes()
+    }
+
     /// Returns the operation counts since the store was opened.
     pub fn operation_counts(&self) -> OperationCounts {
         self.published.load().counters.totals()
@@ -372,9 +381,16 @@ impl Reader {
         &self,
         dir: &Path,
     ) -> Result<(Box<dyn Checkpoint>, AppliedState), StorageError> {
-        let checkpoint = self.read_root(|root| root.engine.checkpoint(dir))?;
-        let applied = open::checkpoint_applied_state(&*checkpoint)?;
-        Ok((checkpoint, applied))
+        self.read_root(|root| {
+            let checkpoint = root.engine.checkpoint(dir)?;
+            let applied = open::checkpoint_applied_state(&*checkpoint)?;
+            // Damage that looks like a torn write leaves a sound but older state in the files.
+            if applied.log_id < root.applied {
+                let problem = "the files of the state lack entries that were flushed";
+                return Err(StorageError::Damaged(problem.to_owned()));
+            }
+            Ok((checkpoint, applied))
+        })
     }
 
     /// Returns the disk space of removed rows to the file system (Defragment). This is slow.
@@ -391,52 +407,52 @@ impl Reader {
         read(&root).inspect_err(|error| root.record_damage(error))
     }
 
-    /// Runs a read against a single root, and retries on a newer root if a concurrent compaction
-    /// may have removed rows that it needed.
-    pub(crate) fn read_consistently<T>(
+    /// Runs a read that looks up its rows in the index, and so notices if one is missing.
+    fn read_consistently<T>(
         &self,
         read: impl Fn(&View<'_>) -> Result<T, ViewError>,
     ) -> Result<T, ReadError> {
-        let oldest = Cell::new(0);
-        for _ in 0..READ_ATTEMPTS_MAX {
-            let root = self.root();
-            let result = read(&View::new(&root, &oldest));
-            // Order: rows are removed only after a root with their compacted revision is published.
-            // A compaction does not affect reads at or above its revision.
-            let unaffected_by_compaction =
-                self.published.load().compacted <= oldest.get().max(root.compacted);
-            let failed = |error: StorageError| {
-                root.record_damage(&error);
-                ReadError::Storage(error)
-            };
-            match result {
-                Ok(response) if unaffected_by_compaction => return Ok(response),
-                Err(ViewError::FutureRevision) => {
-                    return Err(ReadError::FutureRevision { current: Revision(root.revision) });
-                }
-                Err(ViewError::Compacted) => {
-                    let compact_revision = Revision(root.compacted);
-                    return Err(ReadError::Compacted { compact_revision });
-                }
-                Err(ViewError::Storage(error)) => return Err(failed(error)),
-                Err(ViewError::Missing(at)) if unaffected_by_compaction => {
-                    return Err(failed(StorageError::Damaged(format!(
-                        "the index names change {at}, the engine does not have it"
-                    ))));
-                }
-                Ok(_) | Err(ViewError::Missing(_)) => {}
-            }
+        let root = self.root();
+        let result = read(&View::new(&root));
+        if matches!(result, Err(ViewError::Missing(_))) || root.is_discarded() {
+            return self.pin_source().pin()?.read(read);
         }
-        Err(ReadError::Compacted { compact_revision: self.compacted_revision() })
+        result.map_err(|error| to_read_error(&root, error))
+    }
+
+    /// Runs a read that scans the rows, and so would not notice if a compaction removed some.
+    fn scan_pinned<T>(
+        &self,
+        scan: impl FnOnce(&View<'_>, &dyn EngineSnapshot) -> Result<T, ViewError>,
+    ) -> Result<T, ReadError> {
+        let mut source = self.pin_source();
+        let pinned = source.pin()?;
+        pinned.read(|view| scan(view, &*pinned.rows))
     }
 
     fn check_not_compacted(&self, revision: i64) -> Result<(), ReadError> {
-        let root = self.published.load();
-        let compacted = root.compacted;
-        // The changes of the compacted revision itself may not have been copied yet.
-        match revision < compacted + i64::from(root.controls.is_seeding()) {
-            true => Err(ReadError::Compacted { compact_revision: Revision(compacted) }),
+        let oldest = self.oldest_event_revision();
+        match revision < oldest.0 {
+            true => Err(ReadError::Compacted { compact_revision: oldest }),
             false => Ok(()),
         }
     }
+}
+
+/// Converts the error of a read whose rows no compaction has removed, and records any damage.
+fn to_read_error(root: &Root, error: ViewError) -> ReadError {
+    let error = match error {
+        ViewError::FutureRevision => {
+            return ReadError::FutureRevision { current: Revision(root.revision) };
+        }
+        ViewError::Compacted => {
+            return ReadError::Compacted { compact_revision: Revision(root.compacted) };
+        }
+        ViewError::Storage(error) => error,
+        ViewError::Missing(at) => StorageError::Damaged(format!(
+            "the index names change {at}, the engine does not have it"
+        )),
+    };
+    root.record_damage(&error);
+    ReadError::Storage(error)
 }

@@ -7,13 +7,13 @@
 //!
 //! Invariants: a stream has at most one open round. While a round whose watchers were made live is
 //! open, nothing leaves the stream's queue. A round produces at most about `catch_up_bytes_max`
-//! bytes of responses. A watcher that it does not finish stays behind at its first missing
-//! revision.
+//! bytes of events, whose previous values are read later. A watcher that it does not finish stays
+//! behind at its first missing revision.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use store::{ReadError, Revision, RevisionEvents};
+use store::{Revision, RevisionEvents};
 use tokio::sync::oneshot;
 
 use super::WatchOutput;
@@ -21,10 +21,11 @@ use crate::batch::{Encoder, EventBatch, EventPosition};
 use crate::index::SpanIndex;
 use crate::interest::Interest;
 use crate::interval::GroupSlot;
+use crate::limits::BATCH_OVERHEAD_BYTES;
 use crate::response;
 use crate::scan::{ScanOutcome, ScanResult};
 use crate::stream::StreamState;
-use crate::watcher::{Mode, Serial};
+use crate::watcher::{Mode, Recipient, Serial};
 
 /// The number of waiting watchers that a round inspects for each watcher that it may serve.
 const WATCHERS_INSPECTED_PER_SERVED: usize = 4;
@@ -81,21 +82,16 @@ impl WatchOutput {
     }
 
     /// Closes the open round with the result of its scan.
-    ///
-    /// *Errors*: this member's storage failed.
-    pub(crate) fn close_round(&mut self, scanned: &ScanResult) -> Result<(), ReadError> {
-        let Some(OpenRound { mut round, .. }) = self.round.take() else { return Ok(()) };
+    pub(crate) fn close_round(&mut self, scanned: &ScanResult) {
+        let Some(OpenRound { mut round, .. }) = self.round.take() else { return };
         // A watcher may have been canceled meanwhile, and its id may belong to another watcher.
         let state = self.stream.state.lock();
-        round.served.retain(|one| {
-            state.watchers.get(&one.id).is_some_and(|watcher| watcher.serial == one.serial)
-        });
+        round.served.retain(|one| state.has_watcher(one.id, one.serial));
         drop(state);
-        self.serve(&mut round, &scanned.revisions, scanned.covered)?;
+        self.serve(&mut round, &scanned.revisions, scanned.covered);
         self.end_round(&round);
         self.scanned_to =
             (!round.joined && scanned.covered >= round.target).then_some(round.target);
-        Ok(())
     }
 
     fn begin_round(&mut self) -> Option<Round> {
@@ -138,12 +134,7 @@ impl WatchOutput {
         Some(Round { served, target, joined })
     }
 
-    fn serve(
-        &mut self,
-        round: &mut Round,
-        revisions: &[RevisionEvents],
-        covered: Revision,
-    ) -> Result<(), ReadError> {
+    fn serve(&mut self, round: &mut Round, revisions: &[RevisionEvents], covered: Revision) {
         let shared = Arc::clone(&self.shared);
         let (interests, cohorts) = round.cohorts();
         let picks = matching_events(&interests, revisions);
@@ -161,7 +152,7 @@ impl WatchOutput {
                 }
                 _ => {
                     let batches = encoder.batches(picks, interests[interest].prev_kv);
-                    self.serve_cohort(round, &places, &batches, &mut bytes)?.unwrap_or(covered)
+                    self.serve_cohort(round, &places, &batches, &mut bytes).unwrap_or(covered)
                 }
             };
             for place in places {
@@ -169,7 +160,6 @@ impl WatchOutput {
                 one.reached = one.reached.max(reached);
             }
         }
-        Ok(())
     }
 
     /// Delivers the batches to a cohort's watchers. If the byte limit stops it early, returns the
@@ -180,22 +170,19 @@ impl WatchOutput {
         places: &[usize],
         batches: &[Arc<EventBatch>],
         bytes: &mut usize,
-    ) -> Result<Option<Revision>, ReadError> {
-        let shared = Arc::clone(&self.shared);
+    ) -> Option<Revision> {
+        let recipients: Vec<_> = places.iter().map(|at| round.served[*at].recipient()).collect();
         for batch in batches {
-            if *bytes >= shared.limits.catch_up_bytes_max {
-                return Ok(Some(Revision(batch.first.0 - 1)));
+            if *bytes >= self.shared.limits.catch_up_bytes_max {
+                return Some(Revision(batch.first.0 - 1));
             }
-            let events = batch.encoded(&*shared.history)?;
-            *bytes += events.len();
+            *bytes += batch.weight_bytes - BATCH_OVERHEAD_BYTES;
             for place in places {
-                let one = &mut round.served[*place];
-                one.received_events = true;
-                self.emit(one.id, one.fragment, round.target, &events);
+                round.served[*place].received_events = true;
             }
-            shared.counters.events_total.add(batch.events * places.len());
+            self.deliver_past(&recipients, batch, round.target);
         }
-        Ok(None)
+        None
     }
 
     fn end_round(&mut self, round: &Round) {
@@ -246,6 +233,10 @@ impl RoundWatcher {
             reached: Revision(next.0 - 1),
             received_events: false,
         })
+    }
+
+    fn recipient(&self) -> Recipient {
+        Recipient { id: self.id, serial: self.serial, fragment: self.fragment }
     }
 }
 

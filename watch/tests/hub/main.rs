@@ -2,6 +2,7 @@
 
 mod catching_up;
 mod creating_and_canceling;
+mod isolation;
 mod model;
 mod previous_and_fragments;
 mod progress;

@@ -48,7 +48,7 @@ enum HubStep {
     Read(usize, usize),
     /// Reads without running scans, so that rounds stay open during the following steps.
     Poll(usize, usize),
-    /// Makes one read of history for the open rounds.
+    /// Makes one read of history for the open rounds, and reads some previous values.
     Scan,
     Progress(usize),
     Tick,
@@ -98,8 +98,10 @@ fn step() -> impl Strategy<Value = HubStep> {
 }
 
 fn limits() -> impl Strategy<Value = Limits> {
-    (1usize..6, 300usize..3000, 1usize..6, 1usize..600, 1usize..4, 1usize..400).prop_map(
-        |(queue_items_max, queue_bytes_max, revisions, bytes, watchers, response)| Limits {
+    let queues = (1usize..6, 300usize..3000, 300usize..9000);
+    (queues, 1usize..6, 1usize..600, 1usize..4, 1usize..1200).prop_map(
+        |((queue_items_max, queue_bytes_max, hub), revisions, bytes, watchers, response)| Limits {
+            hub_queue_bytes_max: hub,
             queue_items_max,
             queue_bytes_max,
             catch_up_revisions_max: revisions,
@@ -304,6 +306,7 @@ impl HubRun {
             }
             HubStep::Scan => {
                 self.world.hub.scan_step();
+                self.world.hub.previous_values_step();
             }
             HubStep::Progress(stream) => self.streams[stream].client.progress(),
             HubStep::Tick => self.world.hub.tick_progress(),

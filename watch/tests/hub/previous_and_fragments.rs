@@ -57,7 +57,7 @@ fn previous_value_includes_revisions_and_version() {
     world.put("a", "1");
     world.put("a", "2");
     let responses = client.read_all();
-    let kv = responses[2].events[0].prev_kv.as_ref().expect("a previous value");
+    let kv = responses[1].events[1].prev_kv.as_ref().expect("a previous value");
     assert_eq!((kv.create_revision, kv.mod_revision, kv.version), (2, 2, 1));
 }
 

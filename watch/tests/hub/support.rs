@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -40,6 +40,8 @@ pub struct Ledger {
     during_read: Mutex<Vec<DuringRead>>,
     /// Reads of events that start at this revision fail.
     pub broken_at: AtomicI64,
+    /// The number of values that have been read.
+    pub value_reads: AtomicUsize,
 }
 
 /// A hook that runs during a history read.
@@ -172,6 +174,7 @@ impl History for Ledger {
     }
 
     fn value_at(&self, key: &[u8], revision: Revision) -> Result<Option<Bytes>, ReadError> {
+        self.value_reads.fetch_add(1, Ordering::SeqCst);
         let compact_revision = self.compacted_revision();
         if revision < compact_revision {
             return Err(ReadError::Compacted { compact_revision });
@@ -243,11 +246,11 @@ impl StreamClient {
         poll_until_blocked(self.control.progress()).expect("a response permit is free");
     }
 
-    /// Returns the next response, and runs the hub's scans for as long as that takes.
+    /// Returns the next response, and runs the hub's steps for as long as that takes.
     pub fn read(&mut self) -> Option<WatchResponse> {
         loop {
             let response = self.poll();
-            if response.is_some() || !self.hub.scan_step() {
+            if response.is_some() || !(self.hub.scan_step() || self.hub.previous_values_step()) {
                 return response;
             }
         }

@@ -20,6 +20,9 @@ use anyhow::{Context, Result, ensure};
 
 /// The directory that holds the bug files.
 const FOLDER: &str = "jepsen-like-tests/sim/planted";
+/// The directory of the faults that a release had, and that the simulation need not find yet.
+#[cfg(test)]
+pub(crate) const KNOWN_FOLDER: &str = "jepsen-like-tests/sim/planted/known";
 /// The placeholder in replacement text for the expression that is true while the bug is enabled.
 const MARKER: &str = "PLANTED";
 
@@ -40,12 +43,19 @@ struct PlantedPlace {
 }
 
 impl PlantedBug {
-    /// Loads all bugs, sorted by name.
+    /// Loads all bugs that the simulation must find, sorted by name.
     pub(crate) fn all(root: &Path) -> Result<Vec<Self>> {
-        let folder = std::fs::read_dir(root.join(FOLDER)).context(FOLDER)?;
+        Self::in_folder(root, FOLDER)
+    }
+
+    /// Loads the bugs of one directory, sorted by name.
+    pub(crate) fn in_folder(root: &Path, folder: &'static str) -> Result<Vec<Self>> {
         let mut bugs = Vec::new();
-        for file in folder {
-            let path = file.context(FOLDER)?.path();
+        for file in std::fs::read_dir(root.join(folder)).context(folder)? {
+            let path = file.context(folder)?.path();
+            if path.extension().is_none_or(|extension| extension != "txt") {
+                continue;
+            }
             let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
             let text = std::fs::read_to_string(&path).with_context(|| name.clone())?;
             bugs.push(Self::read(&name, &text).with_context(|| path.display().to_string())?);
@@ -115,9 +125,11 @@ pub(crate) fn planted_files(root: &Path, bugs: &[PlantedBug]) -> Result<BTreeMap
     Ok(files)
 }
 
-/// Returns the `lib.rs` of the crate that a file belongs to.
+/// Returns the root module of the crate that a file belongs to.
 fn crate_root_of(file: &str) -> Option<String> {
-    file.split_once("/src/").map(|(folder, _)| format!("{folder}/src/lib.rs"))
+    let (folder, _) = file.split_once("/src/")?;
+    let root = if folder == "engram" { "main.rs" } else { "lib.rs" };
+    Some(format!("{folder}/src/{root}"))
 }
 
 fn text_of<'f>(

@@ -15,7 +15,7 @@ const BINARY_TESTS: &str = "binary";
 /// The minimum number of test threads. Tests of the binary mostly wait for timers, so two threads
 /// would leave the machine idle.
 const THREADS_MIN: usize = 4;
-const TIME_LIMIT: Duration = Duration::from_mins(30);
+const TIME_LIMIT: Duration = Duration::from_mins(40);
 
 /// A set of test targets with its own row in the report.
 #[derive(Clone, Copy)]

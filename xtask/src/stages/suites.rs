@@ -177,10 +177,10 @@ pub(crate) const SUITES: &[Suite] = &[
     on_nodes("one node", 6, "jepsen-like-tests/cluster/node/one-machine.sh"),
     on_nodes("two nodes", 6, "jepsen-like-tests/cluster/node/two-machines.sh"),
     script("node and machine", 5, "jepsen-like-tests/cluster/node/host.sh")
-        .needs("root, node, containerd-2, last-release"),
+        .needs("root, node, containerd-2, release-0-2"),
     on_nodes("joins of servers", 2, "jepsen-like-tests/cluster/node/joins.sh"),
     on_nodes("nodes on two subnets", 8, "jepsen-like-tests/cluster/node/subnets.sh")
-        .needs("root, node, firewalls, last-release"),
+        .needs("root, node, firewalls, release-0-2"),
     on_nodes("host firewalls", 6, "jepsen-like-tests/cluster/node/firewalls.sh")
         .needs("root, node, firewalls"),
     on_nodes("many nodes", 4, "jepsen-like-tests/cluster/node/many-nodes.sh")
@@ -194,7 +194,9 @@ pub(crate) const SUITES: &[Suite] = &[
     on_nodes("containers", 1, "jepsen-like-tests/cluster/node/sample.sh").whole_in_test(),
     on_nodes("streams", 3, "jepsen-like-tests/cluster/streams.sh"),
     on_nodes("cluster measurements", 4, "jepsen-like-tests/cluster/drill/failover.sh").alone(),
-    on_nodes("cluster outages", 25, "jepsen-like-tests/cluster/drill/drill.sh").alone(),
+    on_nodes("cluster outages", 25, "jepsen-like-tests/cluster/drill/drill.sh")
+        .needs("root, node, last-release")
+        .alone(),
     on_nodes("pages with containers", 35, "jepsen-like-tests/cluster/pages.sh"),
     script(
         "end-to-end tests beyond conformance",

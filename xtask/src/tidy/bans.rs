@@ -77,11 +77,12 @@ pub(crate) const BANS: &[Ban] = &[
         rule: Rule::Disk,
         crates: &["proto", "store", "raft", "raft_transport", "watch", "server"],
         paths: &["std::fs", "tokio::fs"],
-        // These files access the Raft log, the process statistics of the OS, and the keys,
-        // certificates and sockets in the configuration.
+        // These files access the Raft log, the process statistics of the OS, the disk reserve, and
+        // the keys, certificates and sockets in the configuration.
         seams: &[
             "raft/src/log/files.rs",
             "server/src/api/metrics/process.rs",
+            "server/src/reserve.rs",
             "server/src/tls/files.rs",
             "server/src/tls/self_signed.rs",
             "server/src/api/listeners/listen.rs",

@@ -25,9 +25,11 @@ const TEST_CRATES: &[&str] = &["checkers", "sim", "harness", "kubernetes_harness
 /// of its crate.
 const FILES_ALLOWED_TO_SLEEP: &[&str] = &[
     "jepsen-like-tests/programs/src/pause.rs",
-    // These two files sleep in virtual time, which takes no real time.
+    // These files sleep in virtual time, which takes no real time.
+    "follow/tests/follow/source.rs",
     "jepsen-like-tests/sim/src/clock.rs",
     "raft/tests/consensus/cluster.rs",
+    "server/tests/services/paused.rs",
     // These files simulate network links with latency between members.
     "engram/tests/binary/slow_link.rs",
     "raft/tests/consensus/wire.rs",

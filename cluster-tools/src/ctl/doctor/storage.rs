@@ -7,7 +7,7 @@ use proto::status::EtcdError;
 use super::super::observe::{self, Sample, Series};
 use super::super::show::units::bytes;
 use super::examination::Examination;
-use super::finding::Finding;
+use super::finding::{DoctorVerdict, Finding};
 use crate::catalogue::Id;
 
 /// The fsync duration that causes a warning. *Source*: the first histogram bucket above the 100 ms
@@ -19,8 +19,10 @@ const QUOTA_WARNING: u64 = 80;
 const QUOTA_BAD: u64 = 95;
 /// The database size below which defragmenting is not worthwhile.
 const FRAGMENTS_BYTES_MIN: i64 = 100 << 20;
+const SPACE_ADVICE: &str = "enlarge the volume or delete other files; `engram ctl compaction \
+    REVISION` and `engram ctl defrag` free the space of old revisions";
 
-/// Reports members whose disk hangs or whose files are damaged.
+/// Reports members whose disk hangs or is full, or whose files are damaged.
 pub(super) fn check_faults(examination: &Examination) -> Finding {
     let parts = examination.responding().map(|(sample, status, _)| {
         let name = sample.name();
@@ -40,6 +42,12 @@ pub(super) fn check_faults(examination: &Examination) -> Finding {
                 Finding::bad("storage", format!("the disk of {name} hangs{details}"))
                     .with_next_step(
                         "check the disk; the member recovers by itself when the disk responds",
+                    )
+            }
+            _ if fault("full").is_some_and(|fault| fault > 0.0) => {
+                Finding::bad("storage", format!("{name} lags, because its disk is full"))
+                    .with_next_step(
+                        "free space on its volume; the member then catches up by itself",
                     )
             }
             _ if !errors.is_empty() => Finding::bad("storage", format!("{name} reports {errors}"))
@@ -111,6 +119,7 @@ pub(super) fn check_space(examination: &Examination) -> Finding {
     let parts = examination.responding().flat_map(|(sample, ..)| {
         let volumes = sample.metrics.iter().flat_map(|it| it.series("engram_disk_available_bytes"));
         let mut parts: Vec<_> = volumes.filter_map(|free| check_volume(sample, free)).collect();
+        parts.extend(check_shortage(sample, &parts));
         if parts.is_empty() {
             parts.push(Finding::skipped("space", format!("{} has no such metric", sample.name())));
         }
@@ -119,18 +128,33 @@ pub(super) fn check_space(examination: &Examination) -> Finding {
     Finding::worst("space", parts.collect(), "all volumes have enough free space".to_owned())
 }
 
+/// Reports a shortage that the free space of the member's `volumes` does not show: that of the
+/// cluster, or that of a member whose free space has come from its reserve.
+fn check_shortage(sample: &Sample, volumes: &[Finding]) -> Option<Finding> {
+    let metrics = sample.metrics.as_ref()?;
+    let is_short = |scope| metrics.labelled("engram_disk_shortage", "scope", scope) > Some(0.0);
+    let is_leader = sample.status.as_ref().is_ok_and(|it| Some(it.leader) == sample.id());
+    let is_reported = volumes.iter().any(|it| it.verdict == DoctorVerdict::Bad);
+    let text = if is_short("cluster") && is_leader {
+        "no running majority has disk space, so writes that add data are rejected".to_owned()
+    } else if is_short("member") && !is_reported {
+        format!("{} is short of disk space", sample.name())
+    } else {
+        return None;
+    };
+    Some(Finding::bad("space", text).with_next_step(SPACE_ADVICE))
+}
+
 fn check_volume(sample: &Sample, available: &Series) -> Option<Finding> {
     let (volume, free) = (available.label("volume")?, available.value);
     let metric = |name| sample.metrics.as_ref()?.labelled(name, "volume", volume);
     let (size, reserve) = (metric("engram_disk_size_bytes")?, metric("engram_disk_reserve_bytes")?);
     let (name, megabytes) = (sample.name(), free / 1e6);
     let text = format!("the {volume} volume of {name} has {megabytes:.0} MB free");
-    let next = "enlarge the volume or delete other files; `engram ctl compaction REVISION` and \
-                `engram ctl defrag` free the space of old revisions";
     Some(if free < reserve {
-        Finding::bad("space", text).with_next_step(next)
+        Finding::bad("space", text).with_next_step(SPACE_ADVICE)
     } else if free < 1.5 * reserve || free < size / 10.0 {
-        Finding::warning("space", text).with_next_step(next)
+        Finding::warning("space", text).with_next_step(SPACE_ADVICE)
     } else {
         Finding::ok("space", text)
     })

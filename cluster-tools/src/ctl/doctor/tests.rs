@@ -232,6 +232,21 @@ fn disk_and_certificate_faults_are_reported() {
         (slow_syncs, "warning disk", "m2: 1 in 100 syncs take over 128 ms"),
         (|it| it.set_metrics(3, &format!("{FREE} 1.4e7")), "warning space", "of m3 has 14 MB free"),
         (|it| it.set_metrics(3, &format!("{FREE} 1e6")), "bad space", "of m3 has 1 MB free"),
+        (
+            |it| it.set_metrics(3, "engram_storage_fault{reason=\"full\"} 1"),
+            "bad storage",
+            "m3 lags, because its disk is full",
+        ),
+        (
+            |it| it.set_metrics(3, "engram_disk_shortage{scope=\"member\"} 1"),
+            "bad space",
+            "m3 is short of disk space",
+        ),
+        (
+            |it| it.set_metrics(1, "engram_disk_shortage{scope=\"cluster\"} 1"),
+            "bad space",
+            "no running majority has disk space",
+        ),
         (|it| it.status(2).db_size_in_use = 85, "warning quota", "m2 uses 85 %"),
         (|it| (it.samples[1].metrics, it.status(2).db_size) = (None, 99), "bad quota", "99 %"),
         (alarm, "bad alarms", "NOSPACE of 2 (m2)"),

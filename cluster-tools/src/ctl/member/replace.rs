@@ -401,7 +401,10 @@ impl MemberReplacement<'_> {
             }
             self.wait_before_retry(format!("{:x} could not be removed", old.id)).await?;
         }
-        notice(format!("removed {:x}: stop it and delete its data directory", old.id));
+        notice(format!(
+            "removed {:x}: stop it, and keep its data directory until the new member is healthy",
+            old.id
+        ));
         Ok(())
     }
 

@@ -102,16 +102,21 @@ const RESTARTS_MAX: u32 = 10;
 /// final comparison fails. A second run copies only the differences.
 pub(crate) async fn run(global: &Global, migrate: Migrate) -> Result<(), ToolError> {
     let mut global = global.clone();
+    let mut source = migrate.source(&global)?;
+    let range = side::Prefix::new(&migrate.prefix);
+    if source.endpoints.len() > 1 {
+        verify::check_members_agree(&source, &range).await?;
+    }
     // Disable the request timeout, because a watch never ends and hashing a large database is slow.
     global.dialing.request_timeout = None;
-    let from = MigrationSide::new(migrate.source(&global)?.channel().await?);
+    source.dialing.request_timeout = None;
+    let from = MigrationSide::new(source.channel().await?);
     let to = MigrationSide::new(global.channel().await?);
     let (source, target) = (from.header().await?, to.header().await?);
     if source.cluster_id == target.cluster_id {
         let text = format!("--from and --endpoints are the same cluster {:x}", source.cluster_id);
         return Err(ToolError::Usage(text));
     }
-    let range = side::Prefix::new(&migrate.prefix);
     let leases = MigratedLeases::start(&from, &to, range.is_everything());
     let mut exact = range.is_everything() && target.revision > 1;
     if exact {

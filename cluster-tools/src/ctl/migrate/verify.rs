@@ -8,6 +8,7 @@ use super::feed::Feed;
 use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
 use crate::catalogue::Id;
+use crate::ctl::global::Global;
 
 /// The number of keys per page.
 const PAGE_KEYS: i64 = 1000;
@@ -121,6 +122,47 @@ impl MigrationRun {
             )),
         }
     }
+}
+
+/// Checks that all endpoints of the source have the same keys, because the migration reads only
+/// one of them. An endpoint that cannot be read gets a warning.
+pub(super) async fn check_members_agree(source: &Global, range: &Prefix) -> Result<(), ToolError> {
+    let mut members = Vec::new();
+    let mut newest = 0;
+    for endpoint in &source.endpoints {
+        let connect = async {
+            let one = Global { endpoints: vec![endpoint.clone()], ..source.clone() };
+            let member = MigrationSide::new(one.channel().await?);
+            newest = newest.max(member.header().await?.revision);
+            Ok::<_, ToolError>(member)
+        };
+        match connect.await {
+            Ok(member) => members.push((endpoint, member)),
+            Err(error) => eprintln!("{endpoint} is not compared with the other members: {error}"),
+        }
+    }
+    let mut compared = Vec::new();
+    for (endpoint, member) in members {
+        // The read is linearizable, so only a member that has lost writes is still behind.
+        let read = async {
+            let revision = member.header().await?.revision.min(newest);
+            Ok::<_, ToolError>(checksum_contents(&member, range, revision, true).await?)
+        };
+        match read.await {
+            Ok(contents) => compared.push((endpoint, contents)),
+            Err(error) => eprintln!("{endpoint} is not compared with the other members: {error}"),
+        }
+    }
+    let Some([(one, first), (other, second)]) = compared.windows(2).find(|it| it[0].1 != it[1].1)
+    else {
+        return Ok(());
+    };
+    let text = format!(
+        "the members of the source differ at revision {newest}: {one} has {} keys, and {other} has \
+         {}. List only sound members in --from",
+        first.keys, second.keys
+    );
+    Err(ToolError::Usage(text))
 }
 
 /// Computes a checksum over all keys at a revision. It covers keys, values and leases, and for an

@@ -218,7 +218,9 @@ async fn describe_losses(local: &LocalServer, keyring: &Keyring) -> Result<Strin
     let advice = " These stop working too, unless you reissue them during a --pause:";
     let former = match list_left_behind(&local.folder).join(", ") {
         names if names.is_empty() => names,
-        names => format!(" The former servers {names} no longer stop if they return: erase them."),
+        names => {
+            format!(" The former servers {names} no longer stop if they return: keep them off.")
+        }
     };
     Ok(format!(
         " All join tokens stop working.{former}{}{lines}",

@@ -28,6 +28,8 @@ pub(super) fn list_problems(
             "{foreign} of the store's voters belong to no server: see `engram ctl member list`."
         ));
     }
+    let reports = survey.voters().filter_map(Contact::report);
+    problems.extend(reports.flat_map(|it| &it.store_problems).cloned());
     problems.extend(survey.setting_problems().cloned());
     problems.extend(survey.contacts.iter().filter_map(|it| it.describe_stray(&survey.roster)));
     problems

@@ -4,8 +4,6 @@
 //! Invariant: a server stops for good only if a server of its own roster has begun a later epoch
 //! that lists it. A restore that could not check on a server therefore does not stop it.
 
-use std::os::unix::process::CommandExt as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,7 +17,7 @@ use super::roster::{Roster, rewrite_deleted};
 use super::survey::Contact;
 use super::workspace;
 use crate::cluster::context::{ServerContext, StartStage};
-use crate::cluster::folder::{LocalServer, ServerPhase};
+use crate::cluster::folder::{LocalServer, ServerFolder, ServerPhase};
 use crate::cluster::process::{NeedsOperator, save_phase};
 use crate::system::signals;
 
@@ -31,7 +29,7 @@ const PEERS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The error with which a server stops, so that a command can exchange the data in this folder.
 #[derive(Debug)]
-pub(crate) struct PauseRequested(PathBuf);
+pub(crate) struct PauseRequested(ServerFolder);
 
 impl std::fmt::Display for PauseRequested {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -43,10 +41,7 @@ impl PauseRequested {
     /// Replaces this process with a new run of the server, which first waits for the command.
     /// Returns only if that fails.
     pub(crate) fn restart(&self) -> std::io::Error {
-        crate::server::repair::own_program()
-            .args(["cluster", "run", "--data-dir"])
-            .arg(&self.0)
-            .exec()
+        self.0.exec_server()
     }
 }
 
@@ -67,7 +62,7 @@ async fn follow_folder(context: Arc<ServerContext>) -> Result<()> {
         sleep(LOCAL_INTERVAL).await;
     }
     signals::mark_restarting();
-    bail!(PauseRequested(folder.0.clone()))
+    bail!(PauseRequested(folder.clone()))
 }
 
 /// Brings the copy of the roster up to date, and returns whether that succeeded.
@@ -127,9 +122,8 @@ async fn check_peers(local: &LocalServer, roster: &Roster) -> Result<()> {
     let mut calls: FuturesUnordered<_> = calls.collect();
     while let Some(contact) = calls.next().await {
         let Some(contact) = contact else { continue };
-        let is_later = contact.reply.as_ref().is_ok_and(|it| {
-            it.roster.supersedes(roster) && it.roster.has_former(&local.state.server)
-        });
+        let is_later =
+            contact.reply.as_ref().is_ok_and(|it| it.roster.retires(&local.state.server, roster));
         if is_later && roster.contains(&contact.server) {
             save_phase(&local.folder, ServerPhase::Removed)?;
             bail!(NeedsOperator(format!(

@@ -98,7 +98,8 @@ impl RemoveCommand {
             sleep(RETRY_INTERVAL).await;
         }
         help::print_stdout(&format!(
-            "Removed {name}. Its disk still holds the cluster's data and keys: erase it, or\n\
+            "Removed {name}. Its disk still holds the cluster's data and keys, and perhaps the only\n\
+             copy of local volumes. Keep it safe, or \
              replace the keys with `engram cluster rotate`.\n"
         ));
         Ok(())

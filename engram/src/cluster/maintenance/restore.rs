@@ -94,7 +94,9 @@ impl RestoreCommand {
         let former = roster.iter().flat_map(Roster::with_former).chain(backup.servers.clone());
         let contacts = contact_all(&staged, former.collect()).await;
         let former = contacts.iter().map(|it| it.server.clone()).collect();
-        let running = list_running(&contacts, present.as_ref().map(|it| &it.state.server), server)?;
+        let present = present.as_ref().map(|it| &it.state.server);
+        let running = RestoreSite { present, roster: roster.as_ref(), new: server }
+            .list_running(&contacts)?;
 
         let mut plan = describe_plan(&backup, server, is_foreign);
         plan.extend(describe_backup_url(&staged.state.given)?);
@@ -175,34 +177,90 @@ fn build_state(
     Ok(state)
 }
 
-/// Returns the other servers that run, and that will stop when they find the restored server.
-fn list_running<'a>(
-    contacts: &'a [Contact],
-    present: Option<&ServerRecord>,
-    new: &ServerRecord,
-) -> Result<Vec<&'a ServerRecord>> {
-    let mut running = Vec::new();
-    for Contact { server, reply, .. } in
-        contacts.iter().filter(|it| it.is_running || it.reply.is_ok())
-    {
-        if present.is_some_and(|it| it.api_address() == server.api_address()) {
-            continue;
+/// The machine on which the restore runs.
+#[derive(Clone, Copy)]
+struct RestoreSite<'a> {
+    /// The server that the folder has now.
+    present: Option<&'a ServerRecord>,
+    /// The roster of that server.
+    roster: Option<&'a Roster>,
+    new: &'a ServerRecord,
+}
+
+impl RestoreSite<'_> {
+    /// Returns the other servers that run, and that will stop when they find the restored server.
+    fn list_running(self, contacts: &[Contact]) -> Result<Vec<&ServerRecord>> {
+        let mut running = Vec::new();
+        for Contact { server, reply, .. } in
+            contacts.iter().filter(|it| it.is_running || it.reply.is_ok())
+        {
+            if self.present.is_some_and(|it| it.api_address() == server.api_address()) {
+                continue;
+            }
+            ensure!(
+                reply.as_ref().is_ok_and(|it| self.may_stop(server, &it.roster, it.has_leader)),
+                "the server {:?} at {} still runs, so a restore here would create a second \
+                 cluster: stop that server first, restore there, or use `engram cluster join` \
+                 instead",
+                server.name,
+                server.address
+            );
+            running.push(server);
         }
-        let may_be_stopped = reply.as_ref().is_ok_and(|report| {
-            let calls_here =
-                report.roster.records().any(|it| it.api_address() == new.api_address());
-            // Only one of its own servers may roll a working cluster back.
-            calls_here
-                && (!report.has_leader || present.is_some_and(|it| report.roster.contains(it)))
-        });
-        ensure!(
-            may_be_stopped,
-            "the server {:?} at {} still runs, so a restore here would create a second cluster: \
-             stop that server first, restore there, or use `engram cluster join` instead",
-            server.name,
-            server.address
-        );
-        running.push(server);
+        Ok(running)
     }
-    Ok(running)
+
+    /// Returns whether a restore here can and may stop `server`, which has the roster `theirs`.
+    ///
+    /// Only one of its own servers may roll a working cluster back. A server that has just done so
+    /// has a new ID, while the others keep their leader until they notice.
+    fn may_stop(self, server: &ServerRecord, theirs: &Roster, has_leader: bool) -> bool {
+        let is_retired = self.roster.is_some_and(|own| own.retires(server, theirs));
+        let is_own = |it| theirs.contains(it) || is_retired && theirs.has_address_of(it);
+        theirs.has_address_of(self.new) && (!has_leader || self.present.is_some_and(is_own))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    fn server(id: &str, api_port: u16) -> ServerRecord {
+        let record = json!({"name": id, "id": id, "address": "127.0.0.1", "api_port": api_port,
+            "client_port": 1, "peer_port": 2, "tls_sans": []});
+        from_value(record).expect("a record")
+    }
+
+    fn roster(epoch: i64, servers: &[&ServerRecord], former: &[&ServerRecord]) -> Roster {
+        let servers =
+            Vec::from_iter(servers.iter().map(|it| json!({"server": it, "is_voter": true})));
+        let roster = json!({"version": 1, "cluster_id": epoch, "voters": servers.len(),
+            "servers": servers, "epoch": {"revision": epoch, "former": former}});
+        from_value(roster).expect("a roster")
+    }
+
+    #[test]
+    fn second_restore_may_stop_only_servers_that_the_first_has_retired() {
+        let (first, other) = (&server("first", 10), &server("other", 20));
+        let (restored, elsewhere) = (&server("restored", 10), &server("elsewhere", 30));
+        let theirs = roster(5, &[first, other], &[]);
+        let cases = [
+            ("a server of the cluster", first, theirs.clone(), true),
+            ("after a restore", restored, roster(9, &[restored], &[first, other]), true),
+            ("the restore missed the server", restored, roster(9, &[restored], &[first]), false),
+            ("an earlier epoch", restored, roster(3, &[restored], &[first, other]), false),
+            ("another address", elsewhere, roster(9, &[elsewhere], &[first, other]), false),
+        ];
+        for (case, present, own, expected) in cases {
+            let site = RestoreSite { present: Some(present), roster: Some(&own), new: restored };
+            assert_eq!(site.may_stop(other, &theirs, true), expected, "{case}");
+            assert!(site.may_stop(other, &theirs, false), "{case}");
+            assert!(
+                !RestoreSite { new: elsewhere, ..site }.may_stop(other, &theirs, false),
+                "{case}"
+            );
+        }
+    }
 }

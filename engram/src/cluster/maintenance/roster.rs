@@ -139,6 +139,15 @@ impl Roster {
     pub(super) fn supersedes(&self, other: &Self) -> bool {
         self.cluster_id != other.cluster_id && self.epoch.revision > other.epoch.revision
     }
+
+    /// Returns whether `server`, which has the roster `other`, stops when it finds this cluster.
+    pub(super) fn retires(&self, server: &ServerRecord, other: &Self) -> bool {
+        self.supersedes(other) && self.has_former(server)
+    }
+
+    pub(super) fn has_address_of(&self, server: &ServerRecord) -> bool {
+        self.records().any(|it| it.api_address() == server.api_address())
+    }
 }
 
 /// Writes the records of the servers and of the epoch again, if a client has deleted them.

@@ -46,8 +46,11 @@ pub(crate) struct ServerReport {
     pub(super) last_entry: (u64, u64),
     pub(super) applied_index: u64,
     pub(super) revision: i64,
-    /// The member's alarms, and any damage to its files.
+    /// The member's alarms, any damage to its files, and a lack of space on its disk.
     pub(super) faults: Vec<String>,
+    /// The problems of the whole store, which only the leader reports.
+    #[serde(default)]
+    pub(super) store_problems: Vec<String>,
 }
 
 /// Serves [`CALL`].
@@ -77,6 +80,7 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         applied_index: member.reader().applied_index(),
         revision: member.reader().revision().0,
         faults: list_faults(member),
+        store_problems: if leadership.is_leader { list_store_problems(member) } else { Vec::new() },
     })
 }
 
@@ -128,11 +132,30 @@ fn describe_backup_warning(archiver: &archive::Archiver) -> Option<String> {
 
 fn list_faults(member: &Member) -> Vec<String> {
     let alarms = member.reader().alarms().into_iter();
-    // The leader reports every alarm, because the member that raised one may be gone.
-    let alarms =
-        alarms.filter(|it| it.member_id == member.ids().member_id || member.leadership().is_leader);
+    let alarms = alarms.filter(|it| it.member_id == member.ids().member_id);
     let alarms = alarms.map(|it| format!("the store has the alarm {}", it.alarm().as_str_name()));
-    alarms.chain(member.reader().damage()).collect()
+    let is_short = member.consensus().shortage().of_member;
+    let space = member.full_disk().or(is_short.then_some("its disk is short of space"));
+    alarms.chain(member.reader().damage()).chain(space.map(str::to_owned)).collect()
+}
+
+/// Lists the alarms of other members too, because the member that raised one may be gone.
+fn list_store_problems(leader: &Member) -> Vec<String> {
+    let mut problems = Vec::new();
+    for alarm in leader.reader().alarms() {
+        let (kind, id) = (alarm.alarm().as_str_name(), alarm.member_id);
+        if id != leader.ids().member_id {
+            problems.push(format!(
+                "The store has the alarm {kind} of member {id:x}: see `engram ctl doctor`."
+            ));
+        }
+    }
+    if leader.consensus().shortage().of_cluster {
+        let text = "No running majority has disk space, so new data is rejected. Writes resume \
+                    when there is space.";
+        problems.push(text.to_owned());
+    }
+    problems
 }
 
 /// The result of calling the address of a server.

@@ -2,6 +2,9 @@
 
 use std::fs;
 
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
+
 use super::rig::{TestServer, start_cluster, wait_until};
 
 const HOLDER: &str =
@@ -125,4 +128,24 @@ async fn only_one_of_two_concurrent_joins_gets_a_name() {
     assert!(loser.read("stderr").contains(r#"the name "twin" is taken"#));
     winner.wait_until_ready().await;
     assert_eq!(first.count_members().await, (2, 0));
+}
+
+#[tokio::test]
+async fn joining_server_keeps_its_name_while_it_restarts() {
+    let [first] = start_cluster("--store-only").await;
+    let (join, [early, late]) = (first.invite().await, ["twin", "twin"].map(TestServer::new));
+    let line = format!("{join} {} --store-arg=log-outputs=/dev/null/log", early.flags());
+    early.fails(&line, "cannot open the log file").await;
+    let record = first.ctl("get --print-value-only /engram/cluster/servers/twin").await;
+    let record: serde_json::Value = serde_json::from_str(&record).expect("a record");
+    // This listener stands for the early server, which misses two probes of three.
+    let listener = TcpListener::bind(("127.0.0.1", early.port)).await.expect("a free port");
+    tokio::spawn(async move {
+        for reply in ["", "", record["id"].as_str().expect("an ID")].into_iter().cycle() {
+            let (mut socket, _) = listener.accept().await.expect("a probe");
+            drop(socket.read_u8().await);
+            drop(socket.write_all(reply.as_bytes()).await);
+        }
+    });
+    late.fails(&format!("{join} {} --dry-run", late.flags()), r#"the name "twin" is taken"#).await;
 }

@@ -193,7 +193,7 @@ impl TestServer {
         Kubectl::find(&self.folder().join("kubeconfig"))
     }
 
-    fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = support::command(engram(), &["cluster"]);
         command.args(line.split_whitespace()).env("ENGRAM_CLUSTER_DIR", self.folder());
         command.envs(self.environment.clone()).current_dir(self.home.path());

@@ -23,3 +23,15 @@ async fn migrate_replays_short_leases_and_large_revisions_in_batches_and_names_w
         serde_json::from_str(&target.ok("endpoint status -w json").await).unwrap();
     assert!(status[0]["Status"]["raftIndex"].as_u64().unwrap() < 100, "{status}");
 }
+
+#[tokio::test]
+async fn migrate_rejects_a_source_whose_members_differ() {
+    let (lacking, sound, target) =
+        tokio::join!(Side::engram(""), Side::engram(""), Side::engram(""));
+    lacking.ok("put a 1").await;
+    sound.all("put a 1; put b 1").await;
+    let migrate = format!("migrate --from={},{}", lacking.url(), sound.url());
+    target.fails(&migrate, "the members of the source differ at revision 3").await;
+    lacking.ok("put b 1").await;
+    assert_lines(&target.ok(&migrate).await, &["equal: 2 keys"]);
+}

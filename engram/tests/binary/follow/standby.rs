@@ -1,6 +1,7 @@
 //! Tests the copy of a source, and the calls that are forwarded to it.
 
 use super::*;
+use crate::config::plain_http;
 
 #[tokio::test]
 #[ignore = "needs etcd"]
@@ -146,4 +147,25 @@ async fn a_cluster_with_data_or_with_unusable_flags_does_not_start_to_follow() {
     }
     used.start_again("").await;
     assert_eq!(used.ok("get a").await, "a\n1\n");
+}
+
+#[tokio::test]
+async fn a_standby_keeps_its_copy_if_only_its_leader_has_space_for_a_new_snapshot() {
+    let source = Side::engram("").await;
+    source.ok("put precious 1").await;
+    let (shell, ports) = (Shell::new(), [free_ports(), free_ports()]);
+    let ctl = |words| format!("ctl -w simple --endpoints=127.0.0.1:{} {words}", ports[0]);
+    let flags = source.follow_flags("");
+    let mut members =
+        tokio::join!(shell.member(&ports, 0, &flags), shell.member(&ports, 1, &flags));
+    shell.until(&ctl("follow status --wait"), "following: ").await;
+
+    members.1.stop(rustix::process::Signal::TERM).await;
+    let short = source.follow_flags(&format!("--min-free-disk-bytes={}", 1_u64 << 60));
+    members.1 = shell.member(&ports, 1, &short).await;
+    let is_short = async || plain_http(ports[0], "/metrics").await.contains("scope=\"cluster\"} 1");
+    wait_until("the shortage", is_short).await;
+    source.all("put a 1; put a 2; put a 3; compaction 5").await;
+    shell.until(&ctl("follow status"), "MiB exceed").await;
+    assert_eq!(shell.ok(&ctl("get precious --consistency=s")).await, "precious\n1\n");
 }

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::distributions::sections;
 use super::rig::{Rig, dial, dial_name, eventually, read_kubeconfig};
 use super::x509::{Issuer, cn};
-use crate::support::{command, run};
+use crate::support::{Process, command, engram, run};
 
 #[tokio::test]
 #[ignore = "needs kubernetes"]
@@ -116,6 +116,18 @@ async fn hidden_flags_empty_values_and_other_spellings_are_accepted() {
     let (mut api, path) = (rig.admin().await, "/api/v1/namespaces/default/endpoints/kubernetes");
     let port = async || api.get(path).await.1["subsets"][0]["ports"][0]["port"].as_u64();
     assert_eq!(eventually("the endpoint is published", port).await, 443);
+}
+
+#[tokio::test]
+async fn server_with_an_advertised_address_restarts_on_a_full_store() {
+    let mut rig = Rig::start().await;
+    let flags = "--advertise-address=192.0.2.1";
+    rig.apiserver(flags).await.stop(Signal::TERM).await;
+    rig.store.stop(Signal::TERM).await;
+    let full = ["server", &format!("--min-free-disk-bytes={}", 1_u64 << 60)];
+    rig.store = Process::server(engram(), &full, &rig.path("store"), rig.store.port).await;
+    let _server = rig.apiserver(flags).await;
+    assert_eq!(rig.admin().await.get("/readyz").await.0, 200);
 }
 
 #[tokio::test]

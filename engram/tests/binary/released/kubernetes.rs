@@ -25,7 +25,7 @@ pub(super) struct ControlPlane {
 
 impl ControlPlane {
     /// Starts `engram dev` in the folder's directory `dev`.
-    async fn dev(binary: &Path, folder: &Path) -> Self {
+    pub(super) async fn dev(binary: &Path, folder: &Path) -> Self {
         let store = free_ports();
         let port = store + 300;
         let line = format!("dev --data-dir dev --client-port {store} --kube-port {port}");

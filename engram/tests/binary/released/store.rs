@@ -27,7 +27,7 @@ auth/role/get {"role":"reader"}"#;
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
 
 /// Sends a line of the form `PATH BODY` to the JSON gateway.
-async fn send(member: &Process, line: &str, token: &str) -> Result<Value> {
+pub(super) async fn send(member: &Process, line: &str, token: &str) -> Result<Value> {
     let (path, body) = line.split_once(' ').context("a path and a body")?;
     let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", member.port)).await?;
     let request = format!(
@@ -44,11 +44,11 @@ async fn send(member: &Process, line: &str, token: &str) -> Result<Value> {
 }
 
 /// Returns the requests of the history before and after its restart.
-fn history() -> (&'static str, &'static str) {
+pub(super) fn history() -> (&'static str, &'static str) {
     HISTORY.split_once("\nrestart\n").expect("the history has a restart")
 }
 
-async fn replay(member: &Process, requests: &str) {
+pub(super) async fn replay(member: &Process, requests: &str) {
     for line in requests.lines().filter(|line| !line.starts_with('#')) {
         send(member, line, "").await.expect("accepted");
     }
@@ -61,7 +61,7 @@ async fn log_in(member: &Process) -> String {
 }
 
 /// Sends a query, and removes the response fields that depend on the member or on the time.
-async fn query(member: &Process, line: &str, token: &str) -> Value {
+pub(super) async fn query(member: &Process, line: &str, token: &str) -> Value {
     let mut response = eventually(line, async || send(member, line, token).await).await;
     response["header"] = response["header"]["revision"].take();
     let fields = response.as_object_mut().expect("an object");
@@ -100,7 +100,7 @@ async fn check(release: &Release, file: &str, members: &[Process]) {
 ///
 /// The data holds the peer URLs. They name unix sockets in the folder, so that no fixed port is
 /// needed.
-async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Process {
+pub(super) async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Process {
     let port = free_ports();
     let (client, peer) = (format!("http://127.0.0.1:{port}"), peer_url(name));
     let line = format!(
@@ -113,7 +113,7 @@ async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Process 
     Process::once_logged(child, port, "ready to serve client requests").await
 }
 
-fn peer_url(name: &str) -> String {
+pub(super) fn peer_url(name: &str) -> String {
     format!("unix://{name}:2380")
 }
 

@@ -1,8 +1,9 @@
 //! Tests a running member whose disk fills up, has no space for the log, or fails a sync (row 50).
 //!
 //! The first three cases preload a small C library, so that the disk fails for one process only.
-//! The last case uses a private file system that is full to the last block. Where mounting is not
-//! permitted, that case is skipped and reported as skipped.
+//! The last two cases use a private file system that is full to the last block. Where mounting is
+//! not permitted, they are skipped and reported as skipped. With its reserve, the member survives
+//! such a file system; the invariants describe the other cases.
 //!
 //! Invariants: a write that hit the failure is never acknowledged. The member exits with one line
 //! that names the file and the cause. A failed sync is never retried. Once space is available
@@ -32,10 +33,11 @@ const PUTS_MAX: u64 = 20;
 const VALUE_BYTES: usize = 200_000;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The size of the private file system, which fits a member's log and some state.
+/// The size of the private file system, which fits a member's log, its reserve and some state.
 const DISK: &str = "200M";
 
 const MOUNTED: &str = "a full file system";
+const RESERVED: &str = "a full file system with a reserve";
 const NO_SPACE: &str = "No space left on device";
 
 /// The name of a check, the fault for the preloaded library, and the cause the member must report.
@@ -81,7 +83,12 @@ pub(super) async fn run(
         outcome.check(50, name, result);
     }
     outcome.check(50, "a start on a full disk", started);
-    match own_disk(programs, &folder.join("own"))? {
+    match own_disk(programs, &folder.join("reserved"), 0)? {
+        Ok(disk) => outcome.check(50, RESERVED, check_reserve(disk).await),
+        Err(reason) => outcome.skip(50, RESERVED, &reason.to_string()),
+    }
+    // The write must reach the full disk, so the check of free space is off.
+    match own_disk(programs, &folder.join("own"), -1)? {
         Ok(disk) => outcome.check(50, MOUNTED, check_failure(disk, NO_SPACE).await),
         Err(reason) => outcome.skip(50, MOUNTED, &reason.to_string()),
     }
@@ -117,7 +124,7 @@ fn run_by(program: &str, mut before: Vec<String>, programs: &Programs, healthy: 
 
 /// Builds a member on a private, file-backed file system that only its process sees. The inner
 /// error explains why that is not possible here.
-fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk>> {
+fn own_disk(programs: &Programs, folder: &Path, min_free_bytes: i64) -> Result<Result<FaultyDisk>> {
     std::fs::create_dir_all(folder.join("m0"))?;
     let (image, mounted) = (folder.join("image"), folder.join("m0"));
     let shell = |script: String| {
@@ -145,8 +152,7 @@ fn own_disk(programs: &Programs, folder: &Path) -> Result<Result<FaultyDisk>> {
     let mut healthy = cluster(programs, ServerKind::Engram, folder, 1, &[])?.remove(0);
     // Use a subfolder, because the root of the file system contains `lost+found`.
     healthy.add_argument(format!("--data-dir={}", mounted.join("data").display()));
-    // The write must reach the full disk, so the check of free space is off.
-    healthy.add_argument("--min-free-disk-bytes=-1".to_owned());
+    healthy.add_argument(format!("--min-free-disk-bytes={min_free_bytes}"));
     let ballast = mounted.join("ballast");
     let started = |script: &str| {
         run_by("unshare", shell(format!("{script} exec \"$0\" \"$@\"")), programs, &healthy)
@@ -235,6 +241,45 @@ async fn check_failure(mut disk: FaultyDisk, cause: &str) -> Result<()> {
         ensure!(same, "put {number} of {acknowledged} was acknowledged, and is not there");
     }
     kv.put(pb::PutRequest { key: "a".into(), value: "b".into(), ..Default::default() }).await?;
+    guard::check_no_panic(member)?;
+    member.kill()
+}
+
+/// Checks that a member whose disk another program has filled rejects new data, frees space, starts
+/// again, and accepts writes without a command once the other program's file is gone.
+async fn check_reserve(mut disk: FaultyDisk) -> Result<()> {
+    let put = |number| pb::PutRequest {
+        key: key(number).into(),
+        value: value(number).into(),
+        ..Default::default()
+    };
+    let member = &mut disk.failing;
+    member.start()?;
+    member.ready().await?;
+    let channel = dial(member.client_url()).await?;
+    let mut kv = KvClient::new(channel.clone());
+    kv.put(put(0)).await?;
+    disk.fails.begin(member)?;
+    crate::pause::until("the rejection of a put", RESPONSE_TIMEOUT, async || {
+        match kv.clone().put(put(1)).await {
+            Err(status) if status.code() == tonic::Code::ResourceExhausted => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    })
+    .await?;
+    let delete = pb::DeleteRangeRequest { key: key(0).into(), ..Default::default() };
+    let revision = kv.delete_range(delete).await?.into_inner().header.context("a header")?.revision;
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await?;
+    MaintenanceClient::new(channel).defragment(pb::DefragmentRequest {}).await?;
+    disk.fails.begin(member)?;
+    member.kill()?;
+    member.start()?;
+    member.ready().await.context("restarting on the full disk")?;
+    member.kill()?;
+    let member = &mut disk.healed;
+    member.start()?;
+    member.ready().await.context("restarting with free space")?;
+    KvClient::new(dial(member.client_url()).await?).put(put(2)).await?;
     guard::check_no_panic(member)?;
     member.kill()
 }

@@ -30,26 +30,35 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const SERVES_WITHIN: Duration = Duration::from_secs(20);
 
 /// The snapshot cases. Each has a name, how far the terms of the snapshot and of its leader are
-/// ahead of the member's term, the snapshot's index, and the expected error (`None` if the member
-/// skips the snapshot).
-const SNAPSHOTS: &[(&str, u64, u64, u64, Option<&str>)] = &[
+/// ahead of the member's term, the snapshot's index, and the expected error.
+const SNAPSHOTS: &[(&str, u64, u64, u64, &str)] = &[
     (
         "a snapshot of another history",
         1,
         1,
         2,
-        Some("malformed message: a snapshot that contradicts this member's committed entries"),
+        "malformed message: a snapshot that contradicts this member's committed entries",
     ),
     (
         "a snapshot beyond its leader",
         9,
         1,
         1 << 20,
-        Some("malformed message: a snapshot of a later term than its leader's"),
+        "malformed message: a snapshot of a later term than its leader's",
     ),
-    ("a snapshot of a leader that was not elected", 0, 0, 1 << 20, None),
-    ("a snapshot older than what is applied", 0, 1, 2, None),
+    ("a snapshot behind its announced position", 0, 0, 1 << 20, WRONG_POSITION),
+    ("a snapshot beyond its announced position", 0, 1, 2, WRONG_POSITION),
 ];
+/// The cases in which the Raft core skips a sound snapshot. Each has a name, and how far the term
+/// of the leader is ahead of the member's term.
+const SKIPPED_SNAPSHOTS: [(&str, u64); 2] = [
+    ("a snapshot of a leader that was not elected", 0),
+    ("a snapshot older than what is applied", 1),
+];
+/// A bound on the entries that a new member writes for its start and one put.
+const FIRST_ENTRIES_MAX: u64 = 20;
+/// The error for a snapshot whose state is not at the position that its header announces.
+const WRONG_POSITION: &str = "received checkpoint rejected: the state is at";
 
 /// The message length that an oversized request announces.
 const ANNOUNCED: u32 = 1 << 30;
@@ -68,6 +77,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let mut member = start_fresh(programs, ServerKind::Engram, &folder.join("one"), &[]).await?;
     put(&member).await?;
+    let older_term = term(&member).await?;
     member.terminate().await?;
     let state = folder.join("one/m0/member/state");
     let older = files(&state.join("1"))?;
@@ -80,10 +90,19 @@ pub(super) async fn run(
         let result = check_oversized_message(&member, path, expected).await;
         outcome.check(57, "an append announced with a gigabyte", result);
     }
-    for (name, term, leads, index, expected) in SNAPSHOTS {
-        let result = snapshot(&member, &older, (*term, *leads, *index), *expected).await;
-        let result = result.and_then(|()| check_no_leftovers(&state));
-        outcome.check(57, name, result);
+    for &(name, later, leads, index, expected) in SNAPSHOTS {
+        let is_rejected = async {
+            let position = peer::LogId { term: term(&member).await? + later, index };
+            let response = send_snapshot(&member, &older, leads, position).await?;
+            let is_expected = response.as_ref().is_err_and(|it| it.message().contains(expected));
+            ensure!(is_expected, "expected {expected:?}, got {response:?}");
+            Ok(())
+        };
+        outcome.check(57, name, check_state_is_kept(&member, &state, is_rejected).await);
+    }
+    for (name, leads) in SKIPPED_SNAPSHOTS {
+        let is_skipped = send_at_true_position(&member, &older, leads, older_term);
+        outcome.check(57, name, check_state_is_kept(&member, &state, is_skipped).await);
     }
     guard::check_no_panic(&member)?;
     member.kill()
@@ -110,13 +129,28 @@ fn files(folder: &Path) -> Result<Vec<Piece>> {
     Ok(found)
 }
 
-async fn snapshot(
+/// Tries each index, because a member also writes entries of its own until it stops.
+async fn send_at_true_position(
     member: &Member,
     files: &[Piece],
-    (later, leads, index): (u64, u64, u64),
-    expected: Option<&str>,
+    leads: u64,
+    term: u64,
 ) -> Result<()> {
-    let before = guard::before(member).await?;
+    for index in 2..FIRST_ENTRIES_MAX {
+        match send_snapshot(member, files, leads, peer::LogId { term, index }).await? {
+            Ok(()) => return Ok(()),
+            Err(status) => ensure!(status.message().contains(WRONG_POSITION), "{status:?}"),
+        }
+    }
+    anyhow::bail!("the member rejected the snapshot at every position")
+}
+
+async fn send_snapshot(
+    member: &Member,
+    files: &[Piece],
+    leads: u64,
+    position: peer::LogId,
+) -> Result<tonic::Result<()>> {
     let term = term(member).await?;
     let mut stranger = FakePeer::connect(member, 0x5742).await?;
     let announced = files.iter().map(|file| peer::SnapshotFile {
@@ -129,7 +163,7 @@ async fn snapshot(
     let begin = peer::SnapshotBegin {
         header: Some(stranger.header.clone()),
         vote: Some(peer::Vote { term: term + leads, ..stranger.leader }),
-        last_log_id: Some(peer::LogId { term: term + later, index }),
+        last_log_id: Some(position),
         membership: Some(peer::SnapshotMembership { log_id: None, membership }),
         files: announced.collect(),
         is_offer: false,
@@ -148,11 +182,17 @@ async fn snapshot(
     let chunks = parts.into_iter().map(|part| peer::SnapshotChunk { part: Some(part) });
     let sending = stranger.client.snapshot(tokio_stream::iter(chunks.collect::<Vec<_>>()));
     let response = tokio::time::timeout(RESPONSE_TIMEOUT, sending).await.context("no response")?;
-    match (response, expected) {
-        (Ok(_), None) => {}
-        (Err(status), Some(expected)) if status.message().ends_with(expected) => {}
-        (response, _) => ensure!(false, "expected {expected:?}, got {response:?}"),
-    }
+    Ok(response.map(drop))
+}
+
+/// Runs a case, and checks that the member then serves its own state again.
+async fn check_state_is_kept(
+    member: &Member,
+    state: &Path,
+    case: impl Future<Output = Result<()>>,
+) -> Result<()> {
+    let before = guard::before(member).await?;
+    case.await?;
     let began = Instant::now();
     while let Err(error) = put_once(member).await {
         ensure!(began.elapsed() < SERVES_WITHIN, "the member does not serve again: {error:#}");
@@ -162,7 +202,7 @@ async fn snapshot(
     guard::after(member, before.with_pairs_of(member).await?, CASE_BYTES_MAX).await?;
     let revision = guard::before(member).await?.revision();
     ensure!(revision > before.revision(), "from revision {} to {revision}", before.revision());
-    Ok(())
+    check_no_leftovers(state)
 }
 
 async fn put_once(member: &Member) -> Result<()> {

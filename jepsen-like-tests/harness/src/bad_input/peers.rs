@@ -224,6 +224,7 @@ impl FakePeer {
             to_member_id: hello.member_id,
             from_identity: Bytes::from_static(&[7; 16]),
             to_identity: hello.identity,
+            from_leader: false,
         };
         let term = term(member).await?;
         let leader = peer::Vote { term, voted_for: id, committed: true };
@@ -383,8 +384,9 @@ async fn removed_member(programs: &Programs, folder: &Path) -> Result<()> {
         let mut removed = FakePeer::connect(member, id).await?;
         removed.header.from_identity = gone.to_identity.clone();
         removed.leader.term += 5;
-        let reply = removed.client.vote(removed.vote()).await.context("a vote")?.into_inner();
-        ensure!(!reply.vote_granted, "the removed member got a vote");
+        let reply = removed.client.vote(removed.vote()).await;
+        let is_rejected = reply.as_ref().is_err_and(|it| it.message().contains("was removed"));
+        ensure!(is_rejected, "the call of the removed member was not rejected: {reply:?}");
         put(member).await?;
     }
     ensure!(term(&members[0]).await? == before, "the term has changed");

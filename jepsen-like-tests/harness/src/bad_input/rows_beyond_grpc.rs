@@ -250,6 +250,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Suite("a disk without space for the log"),
             Suite("a disk that fails a sync"),
             Suite("a full file system"),
+            Suite("a full file system with a reserve"),
             Test(
                 "engram/src/server/data_dir.rs",
                 "data_directory_has_mode_0700_and_is_locked_exclusively",

@@ -201,10 +201,10 @@ impl StartSite {
                 ensure!(!output.contains("panicked"), "a panic: {output}");
                 let code = status.code().with_context(|| format!("{status}"))?;
                 if self.kind == ServerKind::Engram {
-                    // Ignore empty directories and lock files, which contain no member data.
+                    // Ignore empty directories, lock files and reserves, which hold no member data.
                     let mut after = listing(&data);
                     after.retain(|path, bytes| {
-                        let bare = ["LOCK", "member", "raft", "snapshots"]
+                        let bare = ["LOCK", "member", "raft", "reserve", "snapshots"]
                             .iter()
                             .any(|name| path.ends_with(name));
                         before.contains_key(path) || *bytes > 0 || !bare

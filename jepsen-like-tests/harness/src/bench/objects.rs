@@ -49,7 +49,9 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
             ensure!(watched > 0.8, "the watch has received only {watched:.2} of the updates");
             wait_until_idle(&members[0], Duration::from_secs(1)).await?;
             let written = (written_bytes(&members[0])? - before) as f64 / report.operations as f64;
-            let size = allocated_bytes(Path::new(members[0].flag("--data-dir")?));
+            let data = Path::new(members[0].flag("--data-dir")?);
+            // The reserve for a full disk holds no data.
+            let size = allocated_bytes(data) - allocated_bytes(&data.join("member/reserve"));
             Ok([
                 report.operations_per_second,
                 report.p99_us as f64 / 1e3,

@@ -1,7 +1,8 @@
 //! A rolling upgrade from an earlier release, under load.
 //!
-//! While the releases are mixed, each member leads once, the leader is killed, and a member of each
-//! release gets a snapshot from a leader of the other. The history is checked after every step.
+//! In each mixed state, each member leads once, leaders of both releases are killed, and a member
+//! of each release wins an election with the vote of the other. A member of each release also gets
+//! a snapshot from a leader of the other. The history is checked after every step.
 //! Must not know: how a history is checked.
 
 use std::path::Path;
@@ -43,8 +44,15 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, from: &Path) -> 
             Drill::KillLeader.perform(cluster, &mut random, load).await.map(|()| Vec::new())
         };
         run.drill("(kill the leader)", GAP_MAX, kill).await?;
-        // Test snapshots in both directions while the first member is upgraded and the last is not.
-        let Some(&(leader, follower)) = [(0, members - 1), (members - 1, 0)].get(at) else { break };
+        // While the releases are mixed, the first member is upgraded and the last is not.
+        let mixed_pairs = [(0, members - 1), (members - 1, 0)];
+        let Some(&(leader, follower)) = mixed_pairs.get(at) else { break };
+        for (winner, voter) in mixed_pairs {
+            let elect = async |cluster: &mut DrillCluster, load: &RoundLoad| {
+                force_election(cluster, winner, voter, load).await.map(|()| Vec::new())
+            };
+            run.drill(&format!("(m{voter} elects m{winner})"), GAP_MAX, elect).await?;
+        }
         let snapshot = async |cluster: &mut DrillCluster, load: &RoundLoad| {
             make_leader(cluster, leader, load).await?;
             fall_far_behind(cluster, leader, follower, load).await.map(|()| Vec::new())
@@ -52,6 +60,26 @@ pub async fn run(programs: &Programs, folder: &Path, seed: u64, from: &Path) -> 
         run.drill(&format!("(snapshot from m{leader} to m{follower})"), GAP_MAX, snapshot).await?;
     }
     Ok(run.summary)
+}
+
+/// Kills the middle one of three members while it leads, so that `winner` is elected with the vote
+/// of `voter`. The voter has missed a write by then, so it cannot win itself.
+async fn force_election(
+    cluster: &mut DrillCluster,
+    winner: usize,
+    voter: usize,
+    load: &RoundLoad,
+) -> Result<()> {
+    const OLD_LEADER: usize = 1;
+    make_leader(cluster, OLD_LEADER, load).await?;
+    cluster.kill(voter)?;
+    wait_for_new_write(load).await?;
+    cluster.kill(OLD_LEADER)?;
+    cluster.start_again(voter).await?;
+    let leader = cluster.leader().await?;
+    ensure!(leader == winner, "m{leader} was elected, although it lacks an acknowledged write");
+    wait_for_new_write(load).await?;
+    cluster.start_again(OLD_LEADER).await
 }
 
 async fn make_leader(cluster: &DrillCluster, target: usize, load: &RoundLoad) -> Result<()> {

@@ -314,6 +314,7 @@ impl SimCluster {
         let config = slot.config.lock().clone();
         let member = Member::start(config, self.parts(&observer)).await?;
         observer.open(&member);
+        member.consensus().set_disk_budget(raft::DiskBudget::UNLIMITED);
         if let Some(source) = &self.source {
             member.start_following(Some(source.dialer(&observer)));
         }

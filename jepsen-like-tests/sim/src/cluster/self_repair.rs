@@ -47,7 +47,8 @@ pub(super) fn start(cluster: Arc<SimCluster>, member: usize) -> BoxFuture<'stati
     })
 }
 
-/// Runs beside a process, and restarts it when it is removed or its repair is granted.
+/// Runs beside a process, and restarts it when it is removed, finds that it was wiped, or is
+/// granted its repair.
 pub(super) async fn supervise(cluster: Arc<SimCluster>, process: Arc<SimProcess>) {
     let member = process.observer.process.member;
     let (repair, mut dice) = new_repair(&cluster, member);
@@ -67,6 +68,7 @@ pub(super) async fn supervise(cluster: Arc<SimCluster>, process: Arc<SimProcess>
         () = find_damage => return,
         () = check_one_at_a_time(&cluster, &process) => return,
         () = process.consensus().removed() => {}
+        () = stopped_empty(&process) => {}
         () = repair.watch(&process.member) => {}
     }
     let not_starting = cluster.starting(member).await;
@@ -74,6 +76,23 @@ pub(super) async fn supervise(cluster: Arc<SimCluster>, process: Arc<SimProcess>
     interrupt(&mut dice, repair.after_stop(&process.member)).await;
     drop(not_starting);
     start(Arc::clone(&cluster), member).await;
+}
+
+/// Resolves once a wiped member has stopped. Any other stop is a finding.
+async fn stopped_empty(process: &SimProcess) {
+    process.consensus().stopped().await;
+    if !process.has_stopped_empty() {
+        std::future::pending::<()>().await;
+    }
+}
+
+impl SimProcess {
+    /// Returns whether the process started without its data, and stopped when a peer reached it.
+    pub(crate) fn has_stopped_empty(&self) -> bool {
+        let reason = self.consensus().data_loss();
+        self.reader().applied_index() == 0
+            && reason.is_some_and(|it| it.contains("with another data directory"))
+    }
 }
 
 async fn check_one_at_a_time(cluster: &SimCluster, process: &SimProcess) {

@@ -77,6 +77,11 @@ impl SourceDialer for SimDialer {
         &self.source.endpoints
     }
 
+    async fn connect(&self, endpoint: &str) -> std::io::Result<()> {
+        let process = self.source.cluster.process(endpoint.parse().expect("a number"));
+        process.map(drop).ok_or_else(|| std::io::ErrorKind::ConnectionRefused.into())
+    }
+
     async fn dial(&self, endpoint: &str) -> follow::Result<StoreLink> {
         let process = self.source.cluster.process(endpoint.parse().expect("a number"));
         let (process, dialer) =
@@ -108,7 +113,7 @@ impl SourceDialer for SimDialer {
                 let kv =
                     KeyValue { mod_revision: number(0), ..KeyValue::decode(row).expect("a row") };
                 let event = Event { r#type: (kv.version == 0).into(), kv: Some(kv), prev_kv: None };
-                rows.push(Ok(SourceRow { event: Some(event), sub_revision: number(9) as u32 }));
+                rows.push(SourceRow { event: Some(event), sub_revision: number(9) as u32 });
                 Ok(())
             });
         let compacted = head.map_err(|error| Status::unavailable(error.to_string()))?.compacted.0;
@@ -116,7 +121,9 @@ impl SourceDialer for SimDialer {
             compacted,
             restored_at: 0,
             users: Default::default(),
-            rows: Box::pin(futures::stream::iter(rows)),
+            read_rows: Box::new(move || {
+                Box::pin(futures::stream::iter(rows.clone().into_iter().map(Ok)))
+            }),
         })
     }
 

@@ -1,10 +1,9 @@
 //! The health checks of the API server, and the probes that each of them belongs to.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api_base::metrics::MetricFamily;
-use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::diagnostics::CheckResult;
@@ -13,8 +12,6 @@ use super::diagnostics::CheckResult;
 pub(crate) const SHUTDOWN_CHECK: &str = "shutdown";
 /// Compat: only `/readyz` has these checks.
 const READINESS_ONLY: [&str; 2] = ["etcd-readiness", SHUTDOWN_CHECK];
-/// The interval at which the log is probed. *Source*: kube-apiserver's `log` check.
-const LOG_PROBE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long an unfinished startup step fails `/livez`. A restart does not help a server that waits
 /// longer, such as for a KMS plugin. *Source*: kube-apiserver's `--storage-initialization-timeout`.
@@ -131,20 +128,9 @@ impl HealthCheck for Ping {
     }
 }
 
-/// A health check that fails while a write to standard error has been blocked for minutes.
+/// Compat: kube-apiserver's `log` check fails while its log is blocked. This check always passes,
+/// because a blocked log delays no request here, and a failure would take the server out of use.
 pub(crate) struct LogCheck;
-
-/// The last time at which no write held the lock of standard error.
-static LOG_FREE_AT: LazyLock<Mutex<Instant>> = LazyLock::new(|| {
-    std::thread::spawn(|| {
-        loop {
-            std::thread::sleep(LOG_PROBE_INTERVAL);
-            drop(std::io::stderr().lock());
-            *LOG_FREE_AT.lock() = Instant::now();
-        }
-    });
-    Mutex::new(Instant::now())
-});
 
 impl HealthCheck for LogCheck {
     fn name(&self) -> &'static str {
@@ -152,8 +138,7 @@ impl HealthCheck for LogCheck {
     }
 
     fn fault(&self) -> Option<String> {
-        let is_blocked = LOG_FREE_AT.lock().elapsed() > 2 * LOG_PROBE_INTERVAL;
-        is_blocked.then(|| "logging blocked".to_owned())
+        None
     }
 
     fn is_vital(&self) -> bool {

@@ -1,9 +1,9 @@
 //! Per-controller credentials. Each controller authenticates as its own ServiceAccount in
 //! `kube-system` and can do only what that account's role allows.
 //!
-//! Invariants: the process's own user creates an account and requests its token when the controller
-//! sends its first request, and requests a new token before the old one expires. Informers, events
-//! and the leader lease use the process's own user.
+//! Invariants: the process's own user creates an account when the controller starts, and again if
+//! it is missing. It requests a token when the controller sends its first request, and a new token
+//! before the old one expires. Informers, events and the leader lease use the process's own user.
 //!
 //! Compat: as with kube-controller-manager's `--use-service-account-credentials`, the accounts have
 //! the names to which Kubernetes' bootstrap roles are bound.
@@ -41,6 +41,14 @@ pub(crate) struct Accounts {
 impl Accounts {
     pub(crate) fn new(owner: Client, anonymous: AnonymousClient) -> Self {
         Self { owner, anonymous }
+    }
+
+    /// Creates an account before its first use. A store that is full by then would reject it, and
+    /// the controller could not finish the deletions that free space.
+    pub(crate) async fn create_ahead(self, name: &'static str) {
+        if let Err(error) = create_account(&Api::namespaced(self.owner, NAMESPACE), name).await {
+            tracing::debug!(name, %error, "the ServiceAccount is created at its first use");
+        }
     }
 
     /// Returns a client that authenticates with the token of this ServiceAccount.
@@ -93,7 +101,7 @@ impl Account {
         // valid token.
         let issued = match self.request_token().await {
             Err(error) if is_not_found(&error) => {
-                self.create_account().await?;
+                create_account(&self.accounts, self.name).await?;
                 self.request_token().await
             }
             other => other,
@@ -121,14 +129,14 @@ impl Account {
             self.accounts.call(|to| to.create_subresource("token", self.name, &params, request));
         call.returning().await
     }
+}
 
-    async fn create_account(&self) -> Result<(), kube::Error> {
-        let mut account = ServiceAccount::default();
-        account.metadata.name = Some(self.name.to_owned());
-        match self.accounts.create(&PostParams::default(), &account).await {
-            Err(error) if is_already_exists(&error) => Ok(()),
-            other => other.map(drop),
-        }
+async fn create_account(accounts: &Api<ServiceAccount>, name: &str) -> Result<(), kube::Error> {
+    let mut account = ServiceAccount::default();
+    account.metadata.name = Some(name.to_owned());
+    match accounts.create(&PostParams::default(), &account).await {
+        Err(error) if is_already_exists(&error) => Ok(()),
+        other => other.map(drop),
     }
 }
 

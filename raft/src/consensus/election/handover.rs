@@ -1,5 +1,5 @@
 //! Transfers the leadership when another member would serve the cluster better: when this member is
-//! unfit to lead, or when most voters cannot connect to it.
+//! unfit to lead or short of disk space, or when most voters cannot connect to it.
 //!
 //! Invariant: a leader steps down only through a transfer, so it stays the leader if no voter can
 //! take over.
@@ -14,6 +14,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use store::MemberId;
 
 use super::transfer::{active_voters, step_down_for};
+use crate::consensus::disk_space::voters_with_space;
 use crate::consensus::{Consensus, Core};
 
 /// The interval between two transfer attempts, in election timeouts. Each attempt may pause writes.
@@ -39,7 +40,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
 }
 
-async fn transfer_when_needed(core: &Core) {
+async fn transfer_when_needed(core: &Arc<Core>) {
     let timing = core.config.timing;
     let mut logged = None;
     loop {
@@ -63,8 +64,11 @@ fn reason_to_transfer(core: &Core) -> Option<(&'static str, Vec<MemberId>)> {
     if !core.leadership().is_leader || core.log_disk_hangs.load(Ordering::Relaxed) {
         return None;
     }
+    let with_space = if core.space.is_short() { voters_with_space(core) } else { Vec::new() };
     let (reason, successors) = if core.is_unfit.load(Ordering::Relaxed) {
         ("this member is unfit to lead", active_voters(core))
+    } else if !with_space.is_empty() {
+        ("this member is short of disk space", with_space)
     } else {
         let lease = core.config.timing.lease();
         let successors = core.links.successors(&core.metrics.borrow_watched(), lease);

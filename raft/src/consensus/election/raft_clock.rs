@@ -36,7 +36,7 @@ pub(crate) async fn send_heartbeats(core: Arc<Core>) {
     let mut disk = DiskWatch::new(&core.config);
     let mut ticks = tokio::time::interval(Duration::from_millis(core.config.timing.heartbeat_ms));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The server metrics change only with the leader, the term or the membership, not with every
+    // On a leader, the server metrics change only with the term or the membership, not with every
     // entry.
     let mut role = core.raft.server_metrics();
     loop {
@@ -116,7 +116,9 @@ pub(crate) async fn campaign(core: Arc<Core>) {
         if heard.elapsed() < needed {
             continue;
         }
-        if silence < needed {
+        // A restarted follower keeps the promise that it may have made to its leader.
+        let follows = vote.committed && vote.leader_id.voted_for != own;
+        if silence < needed || (follows && silence < core.config.timing.lease()) {
             // The shortened first wait ends with a vote for another member. A long wait is kept
             // during an election, which helps on slow disks, but not for the next failover.
             let needs_draw = drawn_for.is_none_or(|earlier| vote.committed && earlier != vote);
@@ -149,8 +151,8 @@ pub(crate) fn wins_tie(
     own_log: Option<RaftLogId>,
     (rival, rival_log): (u64, Option<RaftLogId>),
 ) -> bool {
-    // A heartbeat interval is about one round trip.
-    let round_trip = Duration::from_millis(core.config.timing.heartbeat_ms);
+    // Source: etcd's tuning guide, by which a heartbeat interval is at least half a round trip.
+    let round_trip = 2 * Duration::from_millis(core.config.timing.heartbeat_ms);
     let is_campaigning = core.campaigned_at.lock().is_some_and(|at| at.elapsed() < round_trip);
     is_campaigning && own_log == rival_log && core.identity.member_id().0 > rival
 }

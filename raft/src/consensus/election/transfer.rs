@@ -10,6 +10,7 @@
 //! trust its lease again in that term, because the request may arrive at any later time. Must not
 //! know: why the leadership moves.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -31,7 +32,9 @@ use crate::types::{CoreMetrics, RaftLogId, TypeConfig};
 #[derive(Default)]
 pub(crate) struct Transfers {
     /// The lock that is held while a leadership transfer runs.
-    running: tokio::sync::Mutex<()>,
+    running: Arc<tokio::sync::Mutex<()>>,
+    /// The lock that is held while the log must not grow, because the target needs all of it.
+    pub(crate) final_log: tokio::sync::Mutex<()>,
     /// The newest term in which this member asked another member to campaign.
     requested_in_term: AtomicU64,
 }
@@ -106,18 +109,24 @@ pub(crate) fn active_voters(core: &Core) -> Vec<MemberId> {
 /// Asks one of `candidates` to campaign, and returns it once this member no longer leads.
 ///
 /// *Errors*: [`TransferError::Unhealthy`] if no candidate caught up within `catch_up_max` and
-/// accepted.
+/// accepted. *Cancellation*: once a target is chosen, the transfer continues. If writes resumed
+/// during its campaign, its log would be too short to win, and the cluster would have no leader.
 pub(crate) async fn step_down_for(
-    core: &Core,
+    core: &Arc<Core>,
     mut candidates: Vec<MemberId>,
     catch_up_max: Duration,
 ) -> Result<MemberId, TransferError> {
     let term = core.leadership().term;
-    let _only_transfer = core.transfers.running.lock().await;
+    let only_transfer = Arc::new(Arc::clone(&core.transfers.running).lock_owned().await);
     while !candidates.is_empty() {
         let ready = timeout(catch_up_max, first_ready(core, term, &candidates)).await;
         let target = ready.map_err(|_| TransferError::Unhealthy)??;
-        match request_campaign(core, term, target).await {
+        let (owned, only_transfer) = (Arc::clone(core), Arc::clone(&only_transfer));
+        let requested = core.runtime.spawn(async move {
+            let _held = only_transfer;
+            request_campaign(&owned, term, target).await
+        });
+        match requested.await.unwrap_or(Err(TransferError::Stopped)) {
             Err(TransferError::Unhealthy) => candidates.retain(|other| *other != target),
             result => return result.map(|()| target),
         }
@@ -155,8 +164,8 @@ async fn first_ready(
 async fn request_campaign(core: &Core, term: u64, target: MemberId) -> Result<(), TransferError> {
     let pause_max = core.config.timing.election().max(limits::TRANSFER_PAUSE_MIN);
     // Block membership changes too, because they append entries without going through the batcher.
-    let _no_changes =
-        timeout(pause_max, core.changing.lock()).await.map_err(|_| TransferError::TimedOut)?;
+    let locks = async { (core.changing.lock().await, core.transfers.final_log.lock().await) };
+    let _no_changes = timeout(pause_max, locks).await.map_err(|_| TransferError::TimedOut)?;
     let pause = core.batcher.pause();
     let has_whole_log = while_leading(core, term, |metrics| {
         let matched = matched(metrics, target);

@@ -17,6 +17,7 @@ use store::{LogId, MemberId};
 use tokio::time::Instant;
 
 use super::draft::MembershipDraft;
+use super::marks::has_marks;
 use super::rules::VoterReach;
 use super::survey::MemberSurvey;
 use crate::consensus::Consensus;
@@ -116,6 +117,7 @@ impl Consensus {
         let (rules, lease) = (config.rules, config.timing.lease());
         let reach = VoterReach { metrics, survey: &survey, rules, lease };
         let mut draft = MembershipDraft::from_metrics(metrics);
+        let since = *metrics.membership_config.log_id();
         let mut new_voter = None;
         match change {
             MemberChange::AddVoter { id, peer_urls } => {
@@ -130,14 +132,15 @@ impl Consensus {
             MemberChange::Remove { id } => draft.remove(&reach, *id)?,
             MemberChange::UpdatePeerUrls { id, peer_urls } => {
                 let node = draft.node_with_peer_urls(*id, peer_urls)?;
-                return Ok(MembershipEntry::Node(id.0, node));
+                return Ok(MembershipEntry::Node { since, id: id.0, node });
             }
         }
-        Ok(MembershipEntry::Members {
-            since: *metrics.membership_config.log_id(),
-            draft,
-            new_voter,
-        })
+        if let MemberChange::Promote { id } | MemberChange::GiveVote { id } = change
+            && has_marks(&self.core)
+        {
+            draft.check_marked(*id)?;
+        }
+        Ok(MembershipEntry::Members { since, draft, new_voter })
     }
 
     /// Waits for the next metrics update from the Raft core, for at most one heartbeat interval.
@@ -152,9 +155,6 @@ impl Consensus {
     /// Completes a committed change by waiting until the Raft metrics show it, so that later
     /// requests see the new membership.
     async fn finish_change(&self, change: &MemberChange, written: &ChangeResponse) -> LogId {
-        if let MemberChange::UpdatePeerUrls { id, peer_urls } = change {
-            self.core.addresses.set(id.0, peer_urls);
-        }
         let is_reported = || {
             *self.core.metrics.borrow_watched().membership_config.log_id() >= Some(written.log_id)
         };
@@ -168,10 +168,13 @@ impl Consensus {
 
     async fn write(&self, entry: MembershipEntry) -> Result<ChangeResponse, MembershipError> {
         let raft = &self.core.raft;
+        // The lock is not enough: a cancelled change releases it while its entry is on the way.
+        let unchanged =
+            |last_membership_log_id| [Precondition::LastMembershipLogId { last_membership_log_id }];
         let written = match entry {
-            MembershipEntry::Node(id, node) => {
-                let nodes = BTreeMap::from([(id, node)]);
-                raft.change_membership(ChangeMembers::SetNodes(nodes), true).await
+            MembershipEntry::Node { since, id, node } => {
+                let change = ChangeMembers::SetNodes(BTreeMap::from([(id, node)]));
+                raft.change_membership_if(change, true, unchanged(since)).await
             }
             MembershipEntry::Members { since, mut draft, new_voter } => {
                 if let Some(id) = new_voter
@@ -180,8 +183,7 @@ impl Consensus {
                     let lease = self.core.config.timing.lease();
                     draft.make_voter_immediately(id, &self.core.metrics.borrow_watched(), lease)?;
                 }
-                let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: since };
-                raft.append_membership(draft.finish()?, Payload::Blank, [unchanged]).await
+                raft.append_membership(draft.finish()?, Payload::Blank, unchanged(since)).await
             }
         };
         written.map_err(to_membership_error)
@@ -190,11 +192,11 @@ impl Consensus {
 
 type ChangeResponse = ClientWriteResponse<TypeConfig>;
 
-/// The log entry to write for a membership change.
+/// The log entry to write for a membership change, based on the membership at `since`.
 enum MembershipEntry {
     /// New addresses for a member; the voters stay the same.
-    Node(u64, PeerNode),
-    /// A new membership, based on the one at `since`.
+    Node { since: Option<RaftLogId>, id: u64, node: PeerNode },
+    /// A new membership.
     Members { since: Option<RaftLogId>, draft: MembershipDraft, new_voter: Option<MemberId> },
 }
 
@@ -212,10 +214,8 @@ fn to_membership_error(
         ClientWriteError::ChangeMembershipError(error) => match error {
             ChangeMembershipError::LearnerNotFound(_) => MembershipError::NotFound,
             ChangeMembershipError::EmptyMembership(_) => MembershipError::NotEnoughStarted,
-            ChangeMembershipError::InProgress(_)
-            | ChangeMembershipError::UnsupportedMembershipTransition(_)
-            | ChangeMembershipError::UncommittedLeaderLog(_)
-            | ChangeMembershipError::NodeMetadataChanged(_) => MembershipError::Busy,
+            // Another change, or the first entry of this leader, is not committed yet.
+            _ => MembershipError::Busy,
         },
     }
 }

@@ -56,7 +56,8 @@ impl MembershipDraft {
         if !as_voter && learners >= reach.rules.learners_max {
             return Err(MembershipError::TooManyLearners);
         }
-        let node = PeerNode { peer_urls: peer_urls.to_vec(), added_as_voter: as_voter };
+        let node =
+            PeerNode { peer_urls: peer_urls.to_vec(), added_as_voter: as_voter, data_mark: None };
         self.nodes.insert(id.0, node);
         Ok(())
     }
@@ -118,6 +119,13 @@ impl MembershipDraft {
         } else {
             Err(MembershipError::QuorumUnreachable)
         }
+    }
+
+    /// Postpones a member's vote until the membership has its data mark. Each member that counts
+    /// the vote then also knows which data directory may cast it.
+    pub(crate) fn check_marked(&self, id: MemberId) -> Result<(), MembershipError> {
+        let mark = self.nodes.get(&id.0).and_then(|node| node.data_mark);
+        mark.map(drop).ok_or(MembershipError::Busy)
     }
 
     /// Removes a member. A learner or a pending voter can always be removed.

@@ -2,6 +2,7 @@
 
 pub(crate) mod change;
 mod draft;
+pub(crate) mod marks;
 pub(crate) mod pending_voters;
 pub(crate) mod removal;
 mod rules;

@@ -1,9 +1,9 @@
 //! Detects that this member was removed from the cluster. The leader stops sending to a removed
 //! member, so the member has to query its peers.
 //!
-//! Invariant: only the committed membership reported by a confirmed leader counts. The local state
-//! proves nothing, because a snapshot may be older than the entry that added this member. Must not
-//! know: how the removal is handled.
+//! Invariant: only a confirmed leader of this member's own cluster can report a removal. The local
+//! state proves nothing, because a snapshot may be older than the entry that added this member.
+//! Must not know: how the removal is handled.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
 use crate::consensus::{Consensus, Core};
+use crate::identity::local::Recognition;
 use crate::peer::{Lane, PeerAddress};
 
 /// The timeout for a peer to report its identity and members.
@@ -106,16 +107,46 @@ async fn is_removed(core: &Core) -> bool {
     // result.
     let mut responses: FuturesUnordered<_> = requests.collect();
     while let Some(response) = responses.next().await {
-        if response.is_some_and(|response| proves_removal(&response, cluster, own)) {
+        if response.is_some_and(|response| proves_removal(core, &response)) {
             return true;
         }
     }
     false
 }
 
-fn proves_removal(response: &HelloResponse, cluster: u64, own: MemberId) -> bool {
-    let proven = response.cluster_id == cluster && response.leads && response.members_committed;
-    proven && response.members.iter().all(|member| member.member_id != own.0)
+/// Records this member's removal if a response to another call proves it.
+pub(crate) fn check_response(core: &Core, response: &HelloResponse) {
+    if proves_removal(core, response) {
+        core.removal.known.send_replace(true);
+    }
+}
+
+/// Returns whether this member has applied the removal of `member`.
+pub(crate) fn is_former_member(core: &Core, member: MemberId) -> bool {
+    core.reader.is_removed(member)
+        && core.metrics.borrow_watched().membership_config.get_node(&member.0).is_none()
+}
+
+fn proves_removal(core: &Core, response: &HelloResponse) -> bool {
+    let own = core.identity.member_id().0;
+    let is_missing = response.members.iter().all(|member| member.member_id != own);
+    // A former member that was started with `--force-new-cluster` has removed all others.
+    if is_former_member(core, MemberId(response.member_id)) {
+        return false;
+    }
+    if !(response.leads && response.members_committed && is_missing) {
+        return false;
+    }
+    // A founder that was wiped or rolled back also leads a cluster with this ID and without this
+    // member, so the member list is not enough.
+    match (core.identity.recognize(response), response.asker_was_removed) {
+        (Recognition::Foreign, _) => false,
+        (_, Some(true)) => true,
+        // Compat: release 0.3.0 does not name removed members.
+        (Recognition::Known, None) => true,
+        // The entry that added this member may have been overwritten. It has nothing to lose.
+        _ => core.log.last_log_id().index == 0 && core.reader.applied_index() == 0,
+    }
 }
 
 /// Returns the peers' URLs from the newest membership and from the configuration.

@@ -1,11 +1,11 @@
 //! Raises the state machine version once every member supports it.
 //!
-//! Invariant: the version is raised only when a feature needs it, so that a cluster that does not
-//! use the feature can still be downgraded to the previous release. Must not know: which features a
-//! version adds.
+//! Invariant: a member that has run is never left behind with a version that it cannot apply. Must
+//! not know: which features a version adds.
 
 use openraft::async_runtime::WatchReceiver as _;
-use proto::log::{Command, StateMachineVersion, command};
+use proto::log::{Command, CommandHeader, StateMachineVersion, command};
+use store::MemberId;
 
 use super::survey::MemberSurvey;
 use crate::consensus::Consensus;
@@ -40,6 +40,37 @@ impl Consensus {
         }
     }
 
+    /// Raises the version if every member responds to this leader and supports it. Unlike
+    /// [`Self::has_state_machine_version`], it also waits for members that have never run, because
+    /// no operator has asked for the version.
+    pub(super) async fn raise_when_all_support(&self, version: u32) {
+        let core = &self.core;
+        let (term, since, own) = (self.term(), self.membership_index(), self.ids().1);
+        let others = Vec::from_iter(self.members().iter().map(|it| it.id).filter(|id| *id != own));
+        if !others.iter().all(|id| self.is_live(*id)) {
+            return;
+        }
+        let survey = MemberSurvey::collect(core).await;
+        if !others.iter().all(|id| survey.can_apply(id.0, version)) {
+            // An upgrade can take days, so the next survey is not urgent.
+            return tokio::time::sleep(core.config.timing.election()).await;
+        }
+        // The lock and the fence keep the survey valid: nobody adds a member in the meantime.
+        let _no_change = core.changing.lock().await;
+        if self.membership_index() != since {
+            return;
+        }
+        let header = Some(CommandHeader { fence_term: term, ..CommandHeader::default() });
+        let raise = command::Request::StateMachineVersion(StateMachineVersion { version });
+        match self.propose(Command { header, request: Some(raise) }).await {
+            Ok(outcome) if outcome.result.is_ok() => tracing::info!(
+                version,
+                "raised the state machine version: earlier releases cannot open the data any more"
+            ),
+            _ => tracing::debug!(version, "the state machine version is not raised yet"),
+        }
+    }
+
     /// Returns the other members that have ever run: they responded to this leader or published
     /// their name.
     fn others_that_ran(&self) -> Vec<u64> {
@@ -47,7 +78,7 @@ impl Consensus {
         let metrics = self.core.metrics.borrow_watched();
         let others = metrics.membership_config.nodes().map(|(id, _)| *id);
         let ran = |id: &u64| {
-            let known = self.core.identity.known_mark(store::MemberId(*id)).is_some();
+            let known = self.core.identity.known_mark(MemberId(*id)).is_some();
             known || published.iter().any(|published| published.member_id == *id)
         };
         others.filter(|id| *id != metrics.id).filter(ran).collect()

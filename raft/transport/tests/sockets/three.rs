@@ -56,7 +56,7 @@ async fn transport_distinguishes_an_unreachable_peer_from_an_identity_mismatch()
         from_member_id: 7,
         to_member_id: 1,
         from_identity: vec![1; 16].into(),
-        to_identity: Default::default(),
+        ..Default::default()
     };
     let vote = proto::peer::VoteRequest { header: Some(header), ..Default::default() };
     let rejected = peer.vote(vote).await.expect_err("the identity does not match");

@@ -48,7 +48,10 @@ impl Throttle {
         let is_stream = method.call_type != CallType::Unary;
         let is_long = match method.service {
             Service::Kv | Service::Watch | Service::Lease => is_stream,
-            Service::Lock | Service::Election => true,
+            // A block ends a long call at any point, so a call that only writes must not be one.
+            Service::Lock | Service::Election => {
+                is_stream || matches!(method.name, "Lock" | "Campaign")
+            }
             _ => return None,
         };
         if !is_long && !member.has_client_limits() {

@@ -14,7 +14,7 @@ use crate::api::metrics::{ProcessStats, command_line};
 use crate::api::plain_error::plain_error;
 use crate::member::Member;
 
-/// Serves `/debug/vars`: the command line, process statistics and the Raft status.
+/// Serves `/debug/vars`: the masked command line, process statistics and the Raft status.
 pub(super) async fn vars(State(member): State<Arc<Member>>) -> Response {
     let (leadership, raft) = (member.leadership(), member.consensus().metrics());
     let process = ProcessStats::read();

@@ -56,8 +56,8 @@ impl ProbeCheck {
             }
             ProbeCheck::SerializableRead => Ok(probe_read(member, true).await?),
             // Compat: this is the check that fails in etcd when the disk hangs.
-            ProbeCheck::LinearizableRead => match member.disk_stall() {
-                Some(stall) => Err(CheckError::DiskStalled(stall)),
+            ProbeCheck::LinearizableRead => match member.disk_stall().or(member.full_disk()) {
+                Some(fault) => Err(CheckError::Disk(fault)),
                 None => Ok(probe_read(member, false).await?),
             },
             ProbeCheck::NonLearner => match member.is_learner() {
@@ -77,7 +77,7 @@ enum CheckError {
     #[error("{0}")]
     Damaged(String),
     #[error("{0}")]
-    DiskStalled(&'static str),
+    Disk(&'static str),
     #[error("not supported for learner")]
     Learner,
     #[error(transparent)]

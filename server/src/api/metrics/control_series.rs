@@ -1,4 +1,4 @@
-//! The metrics of repairs, limits, backups, moves and the audit log.
+//! The metrics of repairs, limits, backups, moves and the logs.
 //!
 //! Invariant: no label names a user or a prefix, because `/metrics` needs no authentication.
 
@@ -8,6 +8,7 @@ use archive::ArchiveStatus;
 use proto::admin::repair::State;
 
 use super::page::MetricsPage;
+use super::process::DROPPED_LOG_LINES;
 use crate::member::Member;
 
 pub(super) fn write(member: &Member, page: &mut MetricsPage) {
@@ -31,6 +32,8 @@ pub(super) fn write(member: &Member, page: &mut MetricsPage) {
     );
     let lost = member.audit.lost.load(Ordering::Relaxed);
     page.counter("engram_audit_lost_lines_total", "Lines missing from the audit log", lost);
+    let dropped = DROPPED_LOG_LINES.load(Ordering::Relaxed);
+    page.counter("engram_log_dropped_lines_total", "Lines missing from the log", dropped);
     write_backups(member, page);
     write_following(member, page);
 }

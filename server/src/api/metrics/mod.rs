@@ -13,8 +13,8 @@ use std::sync::atomic::Ordering;
 
 use crate::member::Member;
 use page::MetricsPage;
-pub use process::ProcessStats;
 pub(crate) use process::command_line;
+pub use process::{DROPPED_LOG_LINES, ProcessStats};
 
 /// Renders the body of `/metrics`.
 pub(crate) fn render(member: &Member) -> String {

@@ -1,5 +1,9 @@
 //! Process metrics from the operating system. Linux only.
 
+use std::sync::atomic::AtomicU64;
+
+use crate::config::mask_command_line;
+
 /// Resource usage statistics of this process.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ProcessStats {
@@ -51,11 +55,16 @@ impl ProcessStats {
     }
 }
 
-/// Returns the command line of this process, or an empty list on a system without `/proc`.
+/// The number of lines that this process could not write to a log output. The binary counts them.
+pub static DROPPED_LOG_LINES: AtomicU64 = AtomicU64::new(0);
+
+/// Returns the command line of this process with its secrets masked, or an empty list on a system
+/// without `/proc`.
 pub(crate) fn command_line() -> Vec<String> {
     let line = std::fs::read("/proc/self/cmdline").unwrap_or_default();
     let args = line.strip_suffix(&[0]).unwrap_or(&line).split(|byte| *byte == 0);
-    args.map(|word| String::from_utf8_lossy(word).into_owned()).collect()
+    let words: Vec<_> = args.map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+    mask_command_line(&words)
 }
 
 fn boot_time_s() -> Option<f64> {

@@ -133,10 +133,16 @@ fn write_storage(member: &Member, page: &mut MetricsPage) {
 }
 
 fn write_disks(member: &Member, page: &mut MetricsPage) {
-    let help = "1 while the files are damaged, or while the disk hangs";
+    let help = "1 while the files are damaged, or while the disk hangs or is full";
     let mut family = page.family("engram_storage_fault", help, "gauge");
     family.sample("", &[("reason", "damaged")], u64::from(member.reader().damage().is_some()));
     family.sample("", &[("reason", "stalled")], u64::from(member.disk_stall().is_some()));
+    let shortage = member.consensus().shortage();
+    family.sample("", &[("reason", "full")], u64::from(shortage.is_paused));
+    let help = "1 while this member is short of disk space, or while no running majority has space";
+    let mut family = page.family("engram_disk_shortage", help, "gauge");
+    family.sample("", &[("scope", "member")], u64::from(shortage.of_member));
+    family.sample("", &[("scope", "cluster")], u64::from(shortage.of_cluster));
     let volumes = member.volumes.statuses();
     let mut gauge = |name: &str, help: &str, value: fn(&VolumeStatus) -> u64| {
         let mut family = page.family(name, help, "gauge");
@@ -147,7 +153,7 @@ fn write_disks(member: &Member, page: &mut MetricsPage) {
     gauge("engram_disk_size_bytes", "Size of the volume", |status| status.space.size_bytes);
     let help = "Free space of the volume";
     gauge("engram_disk_available_bytes", help, |status| status.space.available_bytes);
-    let help = "Free space below which the NOSPACE alarm is raised";
+    let help = "Free space below which the member is short of disk space";
     gauge("engram_disk_reserve_bytes", help, |status| status.reserve_bytes);
 }
 

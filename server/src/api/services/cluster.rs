@@ -29,6 +29,7 @@ impl ClusterService {
         let (caller, request) = (Caller::from_request(&request), wrap(request.into_inner()));
         let entry = self.0.audit.begin(&caller, || actions::membership(&request));
         let changed = async {
+            self.0.check_can_authorize()?;
             self.0.authorize(&caller, Call::Administration).await?;
             membership::change(&self.0, request).await
         };

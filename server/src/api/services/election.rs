@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::coordination::{OwnClient, OwnWatch, QueuePlace, prefix_of};
 use super::stream_end::StreamEnd;
-use super::waiting::{QueueGuard, enqueue, with_unknown_code};
+use super::waiting::{acquire, with_unknown_code};
 use crate::member::Member;
 
 /// The Election service of one member.
@@ -79,18 +79,12 @@ async fn campaign(
 ) -> Result<CampaignResponse, Status> {
     let (client, request) = OwnClient::from_request(member, request);
     let lease = client.session(request.lease).await?;
-    let prefix = prefix_of(&request.name);
-    let taken = enqueue(&client, &prefix, lease, request.value.clone()).await?;
-    let waiting = QueueGuard::new(client, taken.place);
-    if taken.before.is_some_and(|before| before.value != request.value) {
-        let response = waiting.place.write(&waiting.client, lease, request.value).await?;
-        require_leadership(response.succeeded)?;
-    }
-    waiting.until(waiting.place.wait_for_turn(&waiting.client, &prefix)).await?;
-    let (key, rev) = (waiting.place.key.clone(), waiting.place.create_revision);
-    waiting.keep_key();
+    // Compat: etcd reports a victory even if the candidate's key was deleted while it waited.
+    let won = acquire(client, &request.name, lease, Some(request.value)).await?;
+    let won = won.ok_or_else(not_leader)?;
+    let QueuePlace { key, create_revision: rev } = won.place;
     let leader = Some(LeaderKey { name: request.name, key, rev, lease });
-    Ok(CampaignResponse { header: Some(taken.header), leader })
+    Ok(CampaignResponse { header: Some(won.enqueued), leader })
 }
 
 async fn proclaim(
@@ -124,7 +118,11 @@ fn parse_leader_key(leader: Option<LeaderKey>) -> Result<(QueuePlace, i64), Stat
 }
 
 fn require_leadership(succeeded: bool) -> Result<(), Status> {
-    if succeeded { Ok(()) } else { Err(Status::unknown("election: not leader")) }
+    if succeeded { Ok(()) } else { Err(not_leader()) }
+}
+
+fn not_leader() -> Status {
+    Status::unknown("election: not leader")
 }
 
 /// A stream of an election's leaders and their values.

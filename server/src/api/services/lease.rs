@@ -15,6 +15,7 @@ use proto::status::EtcdError;
 use services::etcdserverpb::lease_server::Lease;
 use store::auth::Call;
 use store::{LeaseId, validate};
+use tokio::task::JoinSet;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::kv::mismatched_response;
@@ -22,6 +23,7 @@ use super::status::status;
 use super::stream_end::StreamEnd;
 use crate::member::Member;
 use crate::member::auth::Caller;
+use crate::member::lease::ForwardQueue;
 
 /// The Lease service of one member.
 pub(crate) struct LeaseService(pub(crate) Arc<Member>);
@@ -74,9 +76,13 @@ impl Lease for LeaseService {
     ) -> Result<Response<KeepAlives>, Status> {
         let (member, caller) = (Arc::clone(&self.0), Caller::from_request(&request));
         let end = StreamEnd::new(&self.0, request.metadata());
+        let queue = Arc::new(ForwardQueue::default());
         let responses = request.into_inner().map(move |request| {
+            let queue = Arc::clone(&queue);
             let (member, caller) = (Arc::clone(&member), caller.clone());
-            async move { renew(&member, &caller, request?.id).await }
+            run_on_own_task(Box::pin(
+                async move { renew(&member, &caller, &queue, request?.id).await },
+            ))
         });
         let stream =
             OpenKeepAlive { end, responses: responses.buffered(CONCURRENT_RENEWALS_MAX).boxed() };
@@ -89,6 +95,9 @@ impl Lease for LeaseService {
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let (caller, request) = (Caller::from_request(&request), request.into_inner());
         let call = Call::LeaseTimeToLive { id: LeaseId(request.id), keys: request.keys };
+        if request.keys {
+            self.0.check_can_authorize()?;
+        }
         let auth_revision = self.0.reader().auth_revision();
         self.0.authorize(&caller, call).await?;
         let locally = || self.0.leases().time_to_live(&self.0, request);
@@ -124,20 +133,33 @@ impl Lease for LeaseService {
 
 /// The number of keep-alive requests of one stream that are handled concurrently. A client renews
 /// all its leases on one stream, so the renewals share one quorum round trip, however long it
-/// takes.
-const CONCURRENT_RENEWALS_MAX: usize = 64;
+/// takes. A further renewal extends its lease only once an earlier renewal is acknowledged.
+const CONCURRENT_RENEWALS_MAX: usize = 1024;
+
+/// Runs a renewal until it ends or is dropped. A stream is not polled while its client does not
+/// read, and its renewals would keep their turn at the locks that all clients share.
+async fn run_on_own_task(
+    renewal: impl Future<Output = Result<LeaseKeepAliveResponse, Status>> + Send + 'static,
+) -> Result<LeaseKeepAliveResponse, Status> {
+    let ended = JoinSet::from_iter([renewal]).join_next().await;
+    ended.and_then(Result::ok).unwrap_or_else(|| Err(status(EtcdError::Stopped)))
+}
 
 async fn renew(
     member: &Member,
     caller: &Caller,
+    queue: &ForwardQueue,
     id: i64,
 ) -> Result<LeaseKeepAliveResponse, Status> {
     // Order: the header is filled before the renewal, so that its revision is never above a
     // revision at which the lease was already gone.
     let header = Some(member.header());
+    if member.reader().auth_enabled() {
+        member.check_can_authorize()?;
+    }
     member.authorize(caller, Call::LeaseKeepAlive(LeaseId(id))).await?;
     let locally = || async {
-        let ttl = member.leases().keep_alive(member, LeaseId(id)).await?;
+        let ttl = member.leases().keep_alive(member, queue, LeaseId(id)).await?;
         Ok(LeaseKeepAliveResponse { header: None, id, ttl })
     };
     let ttl = member

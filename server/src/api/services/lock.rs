@@ -5,13 +5,12 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use services::v3lockpb::lock_server::Lock;
 use tonic::{Request, Response, Status};
 
-use super::coordination::{OwnClient, prefix_of};
-use super::waiting::{QueueGuard, enqueue, with_unknown_code};
+use super::coordination::OwnClient;
+use super::waiting::{acquire, with_unknown_code};
 use crate::member::Member;
 
 /// The Lock service of one member.
@@ -36,19 +35,7 @@ impl Lock for LockService {
 async fn lock(member: &Arc<Member>, request: Request<LockRequest>) -> Result<LockResponse, Status> {
     let (client, request) = OwnClient::from_request(member, request);
     let lease = client.session(request.lease).await?;
-    let prefix = prefix_of(&request.name);
-    let taken = enqueue(&client, &prefix, lease, Bytes::new()).await?;
-    let key = taken.place.key.clone();
-    if taken.is_first() {
-        return Ok(LockResponse { header: Some(taken.header), key });
-    }
-    let waiting = QueueGuard::new(client, taken.place);
-    waiting.until(waiting.place.wait_for_turn(&waiting.client, &prefix)).await?;
-    // The lease may have expired while other clients held the lock.
-    let found = waiting.until(waiting.client.first(waiting.place.range_request())).await?;
-    waiting.keep_key();
-    match found.first {
-        Some(_) => Ok(LockResponse { header: Some(found.header), key }),
-        None => Err(Status::unknown("mutex: session is expired")),
-    }
+    let acquired = acquire(client, &request.name, lease, None).await?;
+    let acquired = acquired.ok_or_else(|| Status::unknown("mutex: session is expired"))?;
+    Ok(LockResponse { header: Some(acquired.confirmed), key: acquired.place.key })
 }

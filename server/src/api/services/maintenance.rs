@@ -69,8 +69,13 @@ impl Maintenance for MaintenanceService {
         // Rows that a compaction has not removed yet would be written again.
         self.0.wait_physically_compacted(self.0.reader().compacted_revision()).await?;
         let stops_grpc = self.0.config().gates.stops_grpc_on_defrag();
-        let _not_serving = stops_grpc.then(|| NotServingGuard::begin(&self.0));
-        self.0.read_blocking(|reader| reader.reclaim()).await.map_err(ServeError::from)?;
+        let not_serving = stops_grpc.then(|| NotServingGuard::begin(&self.0));
+        // The work continues if the client goes away, so the work owns the guard.
+        let reclaiming = self.0.read_blocking(move |reader| {
+            let _not_serving = not_serving;
+            reader.reclaim()
+        });
+        reclaiming.await.map_err(ServeError::from)?;
         tracing::info!("finished defragment");
         // Compat: etcd's response has no header.
         Ok(Response::new(pb::DefragmentResponse { header: None }))
@@ -153,18 +158,18 @@ impl Maintenance for MaintenanceService {
 
 /// While this guard exists, the gRPC health service reports NOT_SERVING, so that clients with
 /// health checking switch to another member. Calls are still served.
-struct NotServingGuard<'a>(&'a Member);
+struct NotServingGuard(Arc<Member>);
 
-impl<'a> NotServingGuard<'a> {
-    fn begin(member: &'a Member) -> Self {
+impl NotServingGuard {
+    fn begin(member: &Arc<Member>) -> Self {
         let (status, reason) = ("NOT_SERVING", "defrag is active");
         tracing::warn!(service = "", status, reason, "grpc service status changed");
         member.count_defragmentation(true);
-        Self(member)
+        Self(Arc::clone(member))
     }
 }
 
-impl Drop for NotServingGuard<'_> {
+impl Drop for NotServingGuard {
     fn drop(&mut self) {
         self.0.count_defragmentation(false);
         tracing::info!(service = "", status = "SERVING", "grpc service status changed");

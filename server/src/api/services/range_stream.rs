@@ -3,24 +3,24 @@
 //! Invariants: the merged chunks equal the response of a Range; header, count and `more` are set
 //! only on the last chunk. Compat: etcd 3.7; the first chunk has ten keys, and later chunks double
 //! or halve to approach the maximum request size. A range with a sort target other than the key is
-//! read and sorted as a whole; etcd sorts each chunk, and then skips or repeats keys.
+//! read and sorted as a whole; etcd sorts each chunk, and then skips or repeats keys. A stream
+//! pins the state that it reads, so that a compaction does not fail it.
 
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use futures::Stream;
 use futures::stream::BoxStream;
+use futures::{Stream, StreamExt as _};
 use prost::Message as _;
 use proto::etcdserverpb::RangeRequest;
 use proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use proto::spliced::{RangeResponse, RangeStreamResponse};
-use store::Revision;
+use store::{ReadError, Revision};
+use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::status::status;
-use crate::limits::RANGE_STREAM_FIRST_CHUNK_KEYS;
+use crate::limits::{RANGE_STREAM_FIRST_CHUNK_KEYS, RANGE_STREAM_PINNED_MAX};
 use crate::member::Member;
 use crate::member::auth::CallerIdentity;
 use crate::member::error::ServeError;
@@ -70,8 +70,13 @@ pub(crate) fn split(mut last: RangeResponse, piece_bytes: usize) -> RangeStream 
     Box::pin(futures::stream::iter(pieces.into_iter().map(wrap)))
 }
 
-/// A stream of range chunks in key order. Each chunk is read only when the client can receive it,
-/// so that memory stays bounded.
+type ChunkSender = mpsc::Sender<Result<RangeStreamResponse, Status>>;
+
+/// Evaluates a range request, on a pinned state or on the current one.
+type ReadRange<'a> = dyn Fn(&RangeRequest) -> Result<RangeResponse, ReadError> + Sync + 'a;
+
+/// The source of range chunks in key order. Only one chunk is read ahead of the connection, so that
+/// memory stays bounded.
 pub(crate) struct PagedRange {
     member: Arc<Member>,
     /// The request for the remaining keys. `None` after the last chunk.
@@ -92,32 +97,79 @@ impl PagedRange {
         member: Arc<Member>,
         identity: CallerIdentity,
         mut request: RangeRequest,
-    ) -> Self {
+    ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> + Send {
         let limit = Some(request.limit).filter(|limit| *limit > 0);
         request.limit = limit.map_or(RANGE_STREAM_FIRST_CHUNK_KEYS, |limit| {
             limit.min(RANGE_STREAM_FIRST_CHUNK_KEYS)
         });
         let rest = Some(request);
-        PagedRange { member, rest, limit, sent: 0, header_revision: 0, identity }
+        let range = PagedRange { member, rest, limit, sent: 0, header_revision: 0, identity };
+        // A stream that its client does not read is not polled, so only a task can release the pin
+        // in time. The task ends when the stream is dropped.
+        let (sender, mut chunks) = mpsc::channel(1);
+        let task = tokio::spawn(range.run(sender));
+        let failure = futures::stream::once(task).filter_map(|ended| {
+            let error = ended.err().map(|_| Status::internal("a read did not complete"));
+            std::future::ready(error.map(Err))
+        });
+        futures::stream::poll_fn(move |context| chunks.poll_recv(context)).chain(failure)
     }
 
-    fn next_chunk(&mut self, request: RangeRequest) -> Result<RangeStreamResponse, Status> {
+    /// Sends all chunks. After the pin has expired, a compaction can fail the rest of the stream.
+    async fn run(mut self, chunks: ChunkSender) {
+        let reader = self.member.reader().clone();
+        let mut source = reader.pin_source();
+        if let Ok(pinned) = source.pin() {
+            let read = |request: &RangeRequest| pinned.range(request);
+            let sending = self.send_chunks(&chunks, &read);
+            let _expired = tokio::time::timeout(RANGE_STREAM_PINNED_MAX, sending).await;
+        }
+        drop(source);
+        self.send_chunks(&chunks, &|request: &RangeRequest| reader.range(request)).await;
+    }
+
+    /// Sends the remaining chunks, while the client is there. *Cancellation*: loses no chunk.
+    async fn send_chunks(&mut self, chunks: &ChunkSender, read: &ReadRange<'_>) {
+        while self.rest.is_some()
+            && let Ok(slot) = chunks.reserve().await
+            && let Some(request) = self.rest.take()
+        {
+            slot.send(self.next_chunk(request, read));
+        }
+    }
+
+    fn next_chunk(
+        &mut self,
+        request: RangeRequest,
+        read: &ReadRange<'_>,
+    ) -> Result<RangeStreamResponse, Status> {
         let piece = match request.count_only {
-            true => self.count(&request)?,
-            false => self.page(request)?,
+            true => self.count(&request, read)?,
+            false => self.page(request, read)?,
         };
-        self.member.check_auth_revision(&self.identity).map_err(status)?;
+        if let Err(error) = self.member.check_auth_revision(&self.identity) {
+            self.rest = None;
+            return Err(status(error));
+        }
         Ok(RangeStreamResponse { range_response: Some(piece) })
     }
 
-    fn count(&self, request: &RangeRequest) -> Result<RangeResponse, ServeError> {
-        let mut response = self.member.reader().range(request)?;
+    fn count(
+        &self,
+        request: &RangeRequest,
+        read: &ReadRange<'_>,
+    ) -> Result<RangeResponse, ServeError> {
+        let mut response = read(request)?;
         self.member.fill_header(&mut response.header);
         Ok(response)
     }
 
-    fn page(&mut self, mut request: RangeRequest) -> Result<RangeResponse, Status> {
-        let response = self.member.reader().range(&request).map_err(ServeError::from)?;
+    fn page(
+        &mut self,
+        mut request: RangeRequest,
+        read: &ReadRange<'_>,
+    ) -> Result<RangeResponse, Status> {
+        let response = read(&request).map_err(ServeError::from)?;
         if self.header_revision == 0 {
             self.header_revision = response.header.as_ref().map_or(0, |header| header.revision);
             if request.revision <= 0 {
@@ -135,7 +187,7 @@ impl PagedRange {
         request.key = key;
         if self.limit == Some(self.sent) {
             let rest = RangeRequest { count_only: true, limit: 0, ..request };
-            let rest = self.member.reader().range(&rest).map_err(ServeError::from)?;
+            let rest = read(&rest).map_err(ServeError::from)?;
             return Ok(self.finish_last_chunk(piece, rest.count));
         }
         request.limit = next_limit(request.limit, size, self.member.config().max_request_bytes);
@@ -177,15 +229,6 @@ fn next_limit(last: i64, size_bytes: usize, target_bytes: usize) -> i64 {
         last
     };
     next.max(1)
-}
-
-impl Stream for PagedRange {
-    type Item = Result<RangeStreamResponse, Status>;
-
-    fn poll_next(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Some(request) = self.rest.take() else { return Poll::Ready(None) };
-        Poll::Ready(Some(self.next_chunk(request)))
-    }
 }
 
 #[cfg(test)]

@@ -1,25 +1,30 @@
 //! etcd's Watch service. Each gRPC stream has one stream in the watch hub.
 //!
-//! Invariants: requests are handled in arrival order; this module fills in the IDs and term of the
-//! header, and the hub provides everything else. A client that does not read blocks only its own
-//! stream, because responses are taken from the hub only when the connection can send them.
+//! Invariants: requests are handled in arrival order, and every response passes through the hub, so
+//! responses keep that order. This module fills in the IDs and term of the header, and the hub
+//! provides everything else. A client that does not read blocks only its own stream, because
+//! responses are taken from the hub only when the connection can send them.
 
 use std::pin::Pin;
 use std::sync::Arc;
 
 use futures::Stream;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{ResponseHeader, WatchCreateRequest, WatchRequest};
 use proto::spliced::WatchResponse;
 use proto::status::EtcdError;
 use services::etcdserverpb::watch_server::Watch;
 use tokio::sync::watch as channel;
+use tokio::task::JoinSet;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::status::status;
 use super::stream_end::StreamEnd;
-use super::watch_guard::{WatchGuard, WatchOwner, WatchedRange, go_status_text, watch_call};
+use super::watch_guard::{
+    WatchGuard, WatchOwner, WatchedRange, check_on_auth_changes, go_status_text, watch_call,
+};
 use crate::member::Member;
 use crate::member::auth::Caller;
 
@@ -45,12 +50,14 @@ impl Watch for WatchService {
         let period = self.0.progress_period();
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + period, period);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let guard = Arc::new(Mutex::new(WatchGuard::default()));
         let stream = OpenWatch {
             member: Arc::clone(&self.0),
             caller: Caller::from_request(&request),
             requests: Some(request.into_inner()),
             handling: None,
-            guard: WatchGuard::default(),
+            guard: Arc::clone(&guard),
+            _checks: check_on_auth_changes(&self.0, move |now| guard.lock().record_losses(now)),
             auth_changes: self.0.auth_changes(),
             ending: None,
             control,
@@ -73,7 +80,8 @@ struct OpenWatch {
     /// The request being handled. It may block until the client has read responses, so it must not
     /// prevent this task from sending them.
     handling: Option<PendingRequest>,
-    guard: WatchGuard,
+    guard: Arc<Mutex<WatchGuard>>,
+    _checks: JoinSet<()>,
     auth_changes: channel::Receiver<u64>,
     /// Cancels watches whose user lost permission. May block, like a client request.
     ending: Option<BoxFuture<'static, ()>>,
@@ -83,8 +91,8 @@ struct OpenWatch {
     end: StreamEnd,
 }
 
-/// A watch request in progress. It yields a response if this service rejects the request.
-type PendingRequest = BoxFuture<'static, Option<WatchResponse>>;
+/// A watch request in progress.
+type PendingRequest = BoxFuture<'static, ()>;
 
 type WatchStep = Option<(Result<WatchResponse, Status>, Option<Box<OpenWatch>>)>;
 
@@ -102,9 +110,7 @@ impl OpenWatch {
         loop {
             // Fast path: when the same events go to many watchers, send the ready responses without
             // polling the other sources.
-            if self.auth_changes.has_changed().is_ok_and(|changed| !changed)
-                && let Some(response) = self.output.next_ready()
-            {
+            if let Some(response) = self.output.next_ready() {
                 match self.filter_response(response) {
                     Some(response) => return Ok(response),
                     None => continue,
@@ -113,20 +119,13 @@ impl OpenWatch {
             tokio::select! {
                 end = self.end.wait() => return Err(end),
                 next = next_request(&mut self.requests, &mut self.handling) => match next {
-                    Ok(Next::Request(request)) => self.handling = self.handle(request),
-                    Ok(Next::Rejected(response)) => {
-                        self.guard.on_rejected();
-                        return Ok(self.with_header(response));
-                    }
+                    Ok(Some(request)) => self.handling = self.handle(request),
                     // Compat: etcd keeps the watches of a half-closed stream.
-                    Ok(Next::HalfClosed) => self.requests = None,
+                    Ok(None) => self.requests = None,
                     Err(error) => return Err(map_client_error(error)),
                 },
                 _ = self.ticks.tick() => self.control.tick_progress(),
-                Ok(()) = self.auth_changes.changed() => {
-                    let lost = self.guard.find_unauthorized(self.member.reader());
-                    self.cancel_watches(lost);
-                }
+                Ok(()) = self.auth_changes.changed() => self.cancel_unauthorized(),
                 () = wait_for_cancellations(&mut self.ending) => self.ending = None,
                 response = self.output.next() => {
                     let response = response.ok_or_else(|| self.failure())?;
@@ -141,9 +140,15 @@ impl OpenWatch {
     /// Filters a response from the hub by permission and fills in its header. Returns `None` if it
     /// must not be sent.
     fn filter_response(&mut self, response: WatchResponse) -> Option<WatchResponse> {
-        let response = self.guard.filter(response)?;
+        // Order: a change of permissions is announced before later events are published, so this
+        // check must come after the response was taken from the hub.
+        if self.auth_changes.has_changed().unwrap_or(true) {
+            self.auth_changes.mark_unchanged();
+            self.cancel_unauthorized();
+        }
+        let response = self.guard.lock().filter(response)?;
         if response.created
-            && self.guard.has_lost_permission(self.member.reader(), response.watch_id)
+            && self.guard.lock().has_lost_permission(self.member.reader(), response.watch_id)
         {
             self.cancel_watches(vec![response.watch_id]);
         }
@@ -151,6 +156,11 @@ impl OpenWatch {
     }
 
     /// Cancels the watches whose users have lost read permission.
+    fn cancel_unauthorized(&mut self) {
+        let lost = self.guard.lock().find_unauthorized(self.member.reader());
+        self.cancel_watches(lost);
+    }
+
     fn cancel_watches(&mut self, lost: Vec<i64>) {
         if lost.is_empty() {
             return;
@@ -172,25 +182,23 @@ impl OpenWatch {
         Some(match request.request_union? {
             RequestUnion::CreateRequest(request) => {
                 let (watched, owner) = WatchedRange::from_request(&request);
-                self.guard.on_requested(watched);
+                self.guard.lock().on_requested(watched);
                 let (member, caller) = (Arc::clone(&self.member), self.caller.clone());
                 Box::pin(async move {
                     if let Err(rejection) =
                         authorize_watch(&member, &caller, &request, &owner).await
                     {
-                        return Some(rejected_watch_response(&member, &rejection));
+                        // Compat: as in etcd, the reason is the whole status as Go prints it.
+                        return control.reject(go_status_text(&rejection)).await;
                     }
                     control.create(request).await;
-                    None
                 })
             }
             RequestUnion::CancelRequest(cancel) => Box::pin(async move {
                 control.cancel(cancel.watch_id).await;
-                None
             }),
             RequestUnion::ProgressRequest(_) => Box::pin(async move {
                 control.progress().await;
-                None
             }),
         })
     }
@@ -210,27 +218,18 @@ impl OpenWatch {
     }
 }
 
-/// A new client request, or the result of an earlier one.
-enum Next {
-    Request(WatchRequest),
-    Rejected(WatchResponse),
-    HalfClosed,
-}
-
-/// Finishes the request in progress, then receives the client's next request.
+/// Finishes the request in progress, then receives the client's next request. Returns `None` if the
+/// client has closed its half of the stream.
 async fn next_request(
     requests: &mut Option<Streaming<WatchRequest>>,
     handling: &mut Option<PendingRequest>,
-) -> Result<Next, Status> {
+) -> Result<Option<WatchRequest>, Status> {
     if let Some(pending) = handling {
-        let rejected = pending.await;
+        pending.await;
         *handling = None;
-        if let Some(response) = rejected {
-            return Ok(Next::Rejected(response));
-        }
     }
     match requests {
-        Some(requests) => Ok(requests.message().await?.map_or(Next::HalfClosed, Next::Request)),
+        Some(requests) => requests.message().await,
         None => std::future::pending().await,
     }
 }
@@ -263,20 +262,6 @@ async fn wait_for_cancellations(ending: &mut Option<BoxFuture<'static, ()>>) {
     match ending {
         Some(ending) => ending.await,
         None => std::future::pending().await,
-    }
-}
-
-/// Builds the response for a watch that is not authorized. Compat: as in etcd, the cancel reason is
-/// the whole status as Go prints it.
-fn rejected_watch_response(member: &Member, rejection: &Status) -> WatchResponse {
-    let revision = member.reader().revision().0;
-    WatchResponse {
-        header: Some(ResponseHeader { revision, ..ResponseHeader::default() }),
-        watch_id: NO_WATCH,
-        created: true,
-        canceled: true,
-        cancel_reason: go_status_text(rejection),
-        ..WatchResponse::default()
     }
 }
 

@@ -14,9 +14,11 @@ use proto::spliced::WatchResponse;
 use proto::status::EtcdError;
 use store::Reader;
 use store::auth::{AuthCaller, Call};
+use tokio::task::JoinSet;
 
 use super::status::status;
 use super::watch::NO_WATCH;
+use crate::member::Member;
 
 /// The smallest possible key. Compat: in a watch request, an empty key stands for this key.
 const FIRST_KEY: &[u8] = b"\0";
@@ -30,6 +32,8 @@ pub(crate) struct WatchedRange {
     key: Bytes,
     range_end: Bytes,
     owner: WatchOwner,
+    /// The first error of a check. A later grant, or a new user of the same name, does not undo it.
+    lost: OnceLock<EtcdError>,
 }
 
 impl WatchedRange {
@@ -41,21 +45,36 @@ impl WatchedRange {
             false => create.key.clone(),
         };
         let range_end = create.range_end.clone();
-        (WatchedRange { key, range_end, owner: Arc::clone(&owner) }, owner)
+        (WatchedRange { key, range_end, owner: Arc::clone(&owner), lost: OnceLock::new() }, owner)
     }
 
     fn call(&self) -> Call<'_> {
         Call::Watch { key: &self.key, range_end: &self.range_end }
     }
 
-    /// Returns the error if the owner is currently not permitted to watch the range, or `None` if
-    /// permitted.
+    /// Returns the error if this or an earlier check found that the owner may not watch the range.
     pub(crate) fn permission_error(&self, reader: &Reader) -> Option<EtcdError> {
-        match self.owner.get() {
+        let error = match self.owner.get() {
             Some(name) if !name.is_empty() => reader.permit_now(name, &self.call()).err(),
             _ => reader.permit(AuthCaller::default(), &self.call()).err(),
-        }
+        };
+        error.map(|error| self.lost.get_or_init(|| error)).or(self.lost.get()).copied()
     }
+}
+
+/// Runs `check` after each change of permissions, until the returned task is dropped. A stream
+/// cannot do that itself, because it is not polled while its client does not read.
+pub(crate) fn check_on_auth_changes(
+    member: &Member,
+    check: impl Fn(&Reader) + Send + 'static,
+) -> JoinSet<()> {
+    let mut changes = member.auth_changes();
+    let reader = member.reader().clone();
+    JoinSet::from_iter([async move {
+        while changes.changed().await.is_ok() {
+            check(&reader);
+        }
+    }])
 }
 
 /// Returns the call to authorize for a watch request. Compat: the range is checked as requested,
@@ -83,17 +102,18 @@ impl WatchGuard {
         self.requested.push_back(watched);
     }
 
-    /// Forgets the most recently requested watch, which was rejected before it reached the hub.
-    pub(crate) fn on_rejected(&mut self) {
-        self.requested.pop_back();
+    /// Checks all authorized watches, so that the stream later finds those that have lost
+    /// permission.
+    pub(crate) fn record_losses(&self, reader: &Reader) {
+        let authorized = self.requested.iter().filter(|watched| watched.owner.get().is_some());
+        for watched in self.open.values().chain(authorized) {
+            watched.permission_error(reader);
+        }
     }
 
     /// Rechecks the permissions of all watches, and returns the IDs of the watches that must be
     /// cancelled.
     pub(crate) fn find_unauthorized(&mut self, reader: &Reader) -> Vec<i64> {
-        if !reader.auth_enabled() {
-            return Vec::new();
-        }
         let lost: Vec<(i64, EtcdError)> = self
             .open
             .iter()
@@ -106,7 +126,7 @@ impl WatchGuard {
 
     /// Rechecks one watch, because its user may have lost permission while it was being created.
     pub(crate) fn has_lost_permission(&mut self, reader: &Reader, id: i64) -> bool {
-        if !reader.auth_enabled() || self.ending.contains_key(&id) {
+        if self.ending.contains_key(&id) {
             return false;
         }
         let error = self.open.get(&id).and_then(|watched| watched.permission_error(reader));
@@ -158,11 +178,11 @@ mod tests {
             let create = WatchCreateRequest { key: key.into(), ..Default::default() };
             guard.on_requested(WatchedRange::from_request(&create).0);
         }
-        guard.on_rejected();
+        guard.filter(watch_response(-1, true, true)).expect("passes");
         guard.filter(watch_response(0, true, false)).expect("passes");
         guard.filter(watch_response(-1, true, true)).expect("passes");
         assert_eq!(guard.open.len(), 1);
-        assert_eq!(guard.open[&0].key, "a");
+        assert_eq!(guard.open[&0].key, "b");
         guard.filter(watch_response(0, false, true)).expect("passes");
         assert!(guard.open.is_empty());
     }

@@ -4,6 +4,8 @@
 //! long as checking a wrong password; the number of concurrent hash computations is limited.
 //! Compat: the hash format is etcd's, so hashes can be moved to and from etcd.
 
+use std::sync::Arc;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use proto::status::EtcdError;
@@ -24,7 +26,7 @@ pub(super) const NO_PASSWORD_USER: &str =
 /// Hashes and verifies passwords with limited concurrency.
 pub(super) struct Passwords {
     cost: u32,
-    permits: Semaphore,
+    permits: Arc<Semaphore>,
     /// The dummy hash used for unknown users.
     dummy_hash: std::sync::OnceLock<String>,
 }
@@ -33,7 +35,7 @@ impl Passwords {
     /// Creates a hasher with the given bcrypt cost that computes at most `concurrency` hashes at a
     /// time.
     pub(super) fn new(cost: u32, concurrency: usize) -> Self {
-        let permits = Semaphore::new(concurrency);
+        let permits = Arc::new(Semaphore::new(concurrency));
         Passwords { cost, permits, dummy_hash: std::sync::OnceLock::new() }
     }
 
@@ -80,7 +82,13 @@ impl Passwords {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, ServeError> {
-        let _permit = self.permits.acquire().await.map_err(|_| EtcdError::Stopped)?;
+        let permit = Arc::clone(&self.permits).acquire_owned().await;
+        let permit = permit.map_err(|_| EtcdError::Stopped)?;
+        // The work continues if the caller goes away, so the work owns the permit.
+        let work = move || {
+            let _permit = permit;
+            work()
+        };
         tokio::task::spawn_blocking(work).await.map_err(|_| EtcdError::Stopped.into())
     }
 }
@@ -108,6 +116,17 @@ mod tests {
         assert!(!is("word", Some(&hashed)).await.expect("works"));
         assert!(!is("pass", Some("")).await.expect("works"));
         assert!(!is("nobody", None).await.expect("works"));
+    }
+
+    #[tokio::test]
+    async fn hash_of_a_cancelled_call_counts_against_the_limit_until_it_ends() {
+        let passwords = Passwords::new(4, 1);
+        let (finish, finished) = std::sync::mpsc::channel::<()>();
+        let call = passwords.run_blocking(move || finished.recv());
+        assert!(futures::FutureExt::now_or_never(call).is_none());
+        assert_eq!(passwords.permits.available_permits(), 0);
+        drop(finish);
+        passwords.run_blocking(|| ()).await.expect("the permit is free again");
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 //! Invariants: deadlines exist only while this member is the leader (`term` is set). The store
 //! decides whether a lease exists: a deadline without a lease is dropped when it is found, and a
 //! lease without a deadline gets one when it is granted or when this member becomes the leader.
+//! Checkpoints are issued in numbered rounds, and a round is settled before the next is issued.
 //! Must not know: the log, sockets, which lease has which keys.
 
 use std::collections::{BTreeSet, HashMap};
@@ -34,11 +35,13 @@ pub(crate) enum Renewal {
     Unknown,
     /// The lease has expired and is being revoked.
     Expired,
-    /// A checkpoint of the remaining TTL is being written to the log, or was written since the
-    /// caller last checked. The renewal must clear that checkpoint afterwards, or a new leader
-    /// would expire the renewed lease early.
+    /// The deadline was extended, but an earlier checkpoint is still being written. The renewal
+    /// must try again once that round is settled.
     Checkpointing,
-    /// The lease was renewed and its deadline extended.
+    /// The deadline was extended, but the log may hold an earlier checkpoint. The renewal must
+    /// clear it before it is acknowledged, or a new leader would expire the lease early.
+    Checkpointed { term: u64, round: u64 },
+    /// The deadline was extended, and the renewal may be acknowledged.
     Renewed,
 }
 
@@ -50,27 +53,17 @@ struct Deadline {
     /// was attempted.
     scan_at: Moment,
     checkpoint_at: Option<Moment>,
-    checkpoints: Checkpoints,
+    /// The round of the latest checkpoint, unless a renewal has cleared it.
+    uncleared_round: Option<u64>,
 }
 
 impl Deadline {
     /// Records that a checkpoint is issued, and returns the remaining TTL in seconds for the log. A
     /// later renewal must clear the checkpoint.
-    fn issue_checkpoint(&mut self, remaining: Duration) -> i64 {
-        self.checkpoints.issued += 1;
-        self.checkpoints.in_flight = true;
+    fn issue_checkpoint(&mut self, round: u64, remaining: Duration) -> i64 {
+        self.uncleared_round = Some(round);
         remaining.as_millis().div_ceil(1000) as i64
     }
-}
-
-/// Counts the checkpoints of a lease that were issued and cleared.
-#[derive(Debug, Clone, Copy, Default)]
-struct Checkpoints {
-    issued: u32,
-    /// The number of the latest checkpoint that a renewal has cleared.
-    cleared: u32,
-    /// Whether the latest checkpoint is still in flight, so that it may or may not be in the log.
-    in_flight: bool,
 }
 
 /// The deadlines of all leases, kept by the leader.
@@ -81,6 +74,9 @@ pub(crate) struct Deadlines {
     by_id: HashMap<LeaseId, Deadline>,
     scans: BTreeSet<(Moment, LeaseId)>,
     checkpoints: BTreeSet<(Moment, LeaseId)>,
+    /// The number of the round of checkpoints that is being issued or written, or comes next. It
+    /// never repeats, also across terms.
+    round: u64,
 }
 
 fn seconds(seconds: i64) -> Duration {
@@ -97,6 +93,7 @@ impl Deadlines {
             by_id: HashMap::new(),
             scans: BTreeSet::new(),
             checkpoints: BTreeSet::new(),
+            round: 0,
         }
     }
 
@@ -123,12 +120,16 @@ impl Deadlines {
             };
             let at = now.plus(seconds(remaining)).plus(extend);
             self.set(lease.id, at, seconds(lease.granted_ttl_s), now);
+            if let Some(deadline) = self.by_id.get_mut(&lease.id) {
+                deadline.uncleared_round = (lease.remaining_ttl_s > 0).then_some(self.round);
+            }
         }
+        self.settle_checkpoints();
     }
 
     /// Drops all deadlines: the next leader tracks them from now on.
     pub(crate) fn end_term(&mut self) {
-        *self = Deadlines::new(self.checkpoint_interval);
+        *self = Deadlines { round: self.round, ..Deadlines::new(self.checkpoint_interval) };
     }
 
     /// Sets the deadline of a newly granted lease. Does nothing if this member is not the leader.
@@ -139,51 +140,33 @@ impl Deadlines {
         }
     }
 
-    /// Returns the result that renewing the lease would have, without renewing it.
-    pub(crate) fn may_renew(&self, id: LeaseId, now: Moment) -> Renewal {
-        match (self.term, self.by_id.get(&id)) {
-            (None, _) => Renewal::NotLeading,
-            (_, None) => Renewal::Unknown,
-            (_, Some(deadline)) if deadline.at <= now => Renewal::Expired,
-            (_, Some(deadline)) if deadline.checkpoints.in_flight => Renewal::Checkpointing,
-            _ => Renewal::Renewed,
+    /// Resets the deadline of a lease that has not expired to its full TTL from `now`.
+    pub(crate) fn renew(&mut self, id: LeaseId, now: Moment) -> Renewal {
+        let Some(term) = self.term else { return Renewal::NotLeading };
+        let Some(deadline) = self.by_id.get(&id).copied() else { return Renewal::Unknown };
+        if deadline.at <= now {
+            return Renewal::Expired;
+        }
+        // The extension of a new term covers renewals that the previous leader still acknowledges.
+        self.set(id, deadline.at.max(now.plus(deadline.ttl)), deadline.ttl, now);
+        match deadline.uncleared_round {
+            Some(round) if round == self.round => Renewal::Checkpointing,
+            Some(round) => Renewal::Checkpointed { term, round },
+            None => Renewal::Renewed,
         }
     }
 
-    /// Returns the number of checkpoints issued for a lease, and whether the log may contain one
-    /// that no renewal has cleared.
-    pub(crate) fn checkpoint_status(&self, id: LeaseId) -> (u32, bool) {
-        let checkpoints = self.by_id.get(&id).map(|deadline| deadline.checkpoints);
-        let Checkpoints { issued, cleared, .. } = checkpoints.unwrap_or_default();
-        (issued, issued != cleared)
+    /// Records that the log has cleared a lease's checkpoint of this round.
+    pub(crate) fn on_cleared(&mut self, id: LeaseId, round: u64) {
+        if let Some(deadline) = self.by_id.get_mut(&id) {
+            deadline.uncleared_round.take_if(|uncleared| *uncleared == round);
+        }
     }
 
-    /// Resets the deadline of a lease to its full TTL from `now`. The caller must already have
-    /// cleared the first `cleared` checkpoints in the log.
-    pub(crate) fn renew(&mut self, id: LeaseId, cleared: u32, now: Moment) -> Renewal {
-        let result = self.may_renew(id, now);
-        let (Renewal::Renewed, Some(deadline)) = (result, self.by_id.get_mut(&id)) else {
-            return result;
-        };
-        if deadline.checkpoints.issued != cleared {
-            return Renewal::Checkpointing;
-        }
-        deadline.checkpoints.cleared = cleared;
-        let ttl = deadline.ttl;
-        self.set(id, now.plus(ttl), ttl, now);
-        result
-    }
-
-    /// Marks the checkpoints issued for these leases in `term` as settled: each is in the log, will
-    /// never be, or is ordered before any later proposal.
-    pub(crate) fn settle_checkpoints(&mut self, term: u64, ids: &[LeaseId]) {
-        if self.term == Some(term) {
-            for id in ids {
-                if let Some(deadline) = self.by_id.get_mut(id) {
-                    deadline.checkpoints.in_flight = false;
-                }
-            }
-        }
+    /// Ends the current round: each of its checkpoints is in the log, will never be, or is ordered
+    /// before any later proposal.
+    pub(crate) fn settle_checkpoints(&mut self) {
+        self.round += 1;
     }
 
     /// Returns the time until a lease expires, or zero if it has expired.
@@ -223,7 +206,7 @@ impl Deadlines {
         for (id, deadline) in &mut self.by_id {
             let remaining = now.until(deadline.at);
             if !remaining.is_zero() && remaining + Duration::from_secs(1) <= deadline.ttl {
-                all.push((*id, deadline.issue_checkpoint(remaining)));
+                all.push((*id, deadline.issue_checkpoint(self.round, remaining)));
             }
         }
         all.sort_unstable();
@@ -247,7 +230,7 @@ impl Deadlines {
                 continue;
             }
             if remaining < deadline.ttl {
-                due.push((id, deadline.issue_checkpoint(remaining)));
+                due.push((id, deadline.issue_checkpoint(self.round, remaining)));
             }
             self.schedule_checkpoint(id, now);
         }
@@ -286,8 +269,8 @@ impl Deadlines {
                 self.checkpoints.remove(&(at, id));
             }
         }
-        let checkpoints = old.map(|old| old.checkpoints).unwrap_or_default();
-        let deadline = Deadline { at, ttl, scan_at: at, checkpoint_at: None, checkpoints };
+        let uncleared_round = old.and_then(|old| old.uncleared_round);
+        let deadline = Deadline { at, ttl, scan_at: at, checkpoint_at: None, uncleared_round };
         self.by_id.insert(id, deadline);
         self.scans.insert((at, id));
         assert_eq!(self.scans.len(), self.by_id.len(), "scans and deadlines after lease {id}");
@@ -336,7 +319,7 @@ mod tests {
         let mut deadlines = Deadlines::new(LEASE_CHECKPOINT_INTERVAL);
         deadlines.on_grant(LeaseId(1), 10, at(0));
         assert_eq!(deadlines.len(), 0);
-        assert_eq!(deadlines.renew(LeaseId(1), 0, at(0)), Renewal::NotLeading);
+        assert_eq!(deadlines.renew(LeaseId(1), at(0)), Renewal::NotLeading);
         assert!(deadlines.expired(at(100), 10).is_empty());
     }
 
@@ -345,11 +328,11 @@ mod tests {
         let mut deadlines = leader_deadlines();
         deadlines.on_grant(LeaseId(1), 10, at(0));
         assert!(deadlines.expired(at(9), 10).is_empty());
-        assert_eq!(deadlines.renew(LeaseId(1), 0, at(9)), Renewal::Renewed);
+        assert_eq!(deadlines.renew(LeaseId(1), at(9)), Renewal::Renewed);
         assert!(deadlines.expired(at(18), 10).is_empty());
         assert_eq!(deadlines.expired(at(19), 10), [LeaseId(1)]);
-        assert_eq!(deadlines.renew(LeaseId(1), 0, at(19)), Renewal::Expired);
-        assert_eq!(deadlines.renew(LeaseId(2), 0, at(19)), Renewal::Unknown);
+        assert_eq!(deadlines.renew(LeaseId(1), at(19)), Renewal::Expired);
+        assert_eq!(deadlines.renew(LeaseId(2), at(19)), Renewal::Unknown);
     }
 
     #[test]
@@ -403,7 +386,7 @@ mod tests {
         deadlines.on_grant(LeaseId(1), 30, at(0));
         deadlines.on_grant(LeaseId(2), 30, at(0));
         for s in [10, 20] {
-            assert_eq!(deadlines.renew(LeaseId(2), 0, at(s)), Renewal::Renewed);
+            assert_eq!(deadlines.renew(LeaseId(2), at(s)), Renewal::Renewed);
         }
         assert!(deadlines.due_checkpoints(at(14), 10).is_empty());
         assert_eq!(deadlines.due_checkpoints(at(15), 10), [(LeaseId(1), 15)]);
@@ -419,30 +402,38 @@ mod tests {
         deadlines.on_grant(LeaseId(2), 10, at(0));
         deadlines.on_grant(LeaseId(3), 30, at(5));
         assert_eq!(deadlines.all_checkpoints(at(5)), [(LeaseId(1), 25), (LeaseId(2), 5)]);
-        assert_eq!(deadlines.may_renew(LeaseId(1), at(5)), Renewal::Checkpointing);
-        deadlines.settle_checkpoints(3, &[LeaseId(1)]);
-        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (1, true), "a renewal clears it");
+        assert_eq!(deadlines.renew(LeaseId(1), at(5)), Renewal::Checkpointing);
+        deadlines.settle_checkpoints();
+        assert_eq!(deadlines.renew(LeaseId(1), at(5)), Renewal::Checkpointed { term: 3, round: 1 });
         assert_eq!(deadlines.all_checkpoints(at(10)).len(), 2, "lease 2 has expired");
     }
 
     #[test]
     fn a_renewal_waits_for_an_in_flight_checkpoint_and_clears_it() {
-        let mut deadlines = leader_deadlines();
-        deadlines.on_grant(LeaseId(1), 1000, at(0));
-        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (0, false));
-        assert_eq!(deadlines.due_checkpoints(at(300), 10), [(LeaseId(1), 700)]);
-        assert_eq!(deadlines.may_renew(LeaseId(1), at(301)), Renewal::Checkpointing);
-        assert_eq!(deadlines.renew(LeaseId(1), 0, at(301)), Renewal::Checkpointing);
-        deadlines.settle_checkpoints(2, &[LeaseId(1)]);
-        assert_eq!(deadlines.may_renew(LeaseId(1), at(301)), Renewal::Checkpointing);
-        deadlines.settle_checkpoints(3, &[LeaseId(1)]);
-        assert_eq!(deadlines.may_renew(LeaseId(1), at(301)), Renewal::Renewed);
-        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (1, true));
-        // A renewal that began before this checkpoint has not cleared it.
-        assert_eq!(deadlines.renew(LeaseId(1), 0, at(301)), Renewal::Checkpointing);
-        assert_eq!(deadlines.renew(LeaseId(1), 1, at(301)), Renewal::Renewed);
-        assert_eq!(deadlines.checkpoint_status(LeaseId(1)), (1, false));
-        assert_eq!(deadlines.remaining(LeaseId(1), at(301)), Some(Duration::from_secs(1000)));
+        let (mut deadlines, id) = (leader_deadlines(), LeaseId(1));
+        deadlines.on_grant(id, 1000, at(0));
+        assert_eq!(deadlines.due_checkpoints(at(300), 10), [(id, 700)]);
+        assert_eq!(deadlines.renew(id, at(301)), Renewal::Checkpointing);
+        assert_eq!(deadlines.remaining(id, at(301)), Some(Duration::from_secs(1000)));
+        deadlines.settle_checkpoints();
+        assert_eq!(deadlines.renew(id, at(301)), Renewal::Checkpointed { term: 3, round: 1 });
+        // A renewal that began before the next checkpoint has not cleared that checkpoint.
+        assert_eq!(deadlines.due_checkpoints(at(601), 10), [(id, 700)]);
+        deadlines.settle_checkpoints();
+        deadlines.on_cleared(id, 1);
+        assert_eq!(deadlines.renew(id, at(602)), Renewal::Checkpointed { term: 3, round: 2 });
+        deadlines.on_cleared(id, 2);
+        assert_eq!(deadlines.renew(id, at(602)), Renewal::Renewed);
+    }
+
+    #[test]
+    fn a_renewal_from_an_earlier_term_does_not_clear_the_checkpoint_of_another_leader() {
+        let (mut deadlines, id) = (leader_deadlines(), LeaseId(1));
+        deadlines.start_term(4, [known(1, 60, 30)].into_iter(), Duration::ZERO, at(0));
+        assert_eq!(deadlines.renew(id, at(1)), Renewal::Checkpointed { term: 4, round: 1 });
+        deadlines.start_term(6, [known(1, 60, 20)].into_iter(), Duration::ZERO, at(50));
+        deadlines.on_cleared(id, 1);
+        assert_eq!(deadlines.renew(id, at(51)), Renewal::Checkpointed { term: 6, round: 2 });
     }
 
     #[test]

@@ -9,15 +9,18 @@ use futures::stream::FuturesUnordered;
 use proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
 use proto::log::command;
 use store::LeaseId;
+use store::limits::LEASE_FENCE_VERSION;
 use tokio::time::MissedTickBehavior;
 
 use super::LeaseExpiry;
 use super::deadlines::KnownLease;
 use crate::limits::{
-    LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_HANDOVER_TIMEOUT, LEASE_REVOKES_IN_FLIGHT_MAX,
-    LEASE_SCAN_INTERVAL,
+    LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_EXTENSION_MIN, LEASE_HANDOVER_TIMEOUT,
+    LEASE_REVOKES_IN_FLIGHT_MAX, LEASE_SCAN_INTERVAL,
 };
 use crate::member::Member;
+use crate::member::auth::CallerIdentity;
+use crate::member::error::ServeError;
 
 /// Deadlines of revoked leases are removed once the deadlines outnumber the leases by this many.
 const SWEEP_SLACK: usize = 1024;
@@ -30,11 +33,16 @@ pub(crate) async fn run_expiry(member: Arc<Member>) {
     let mut stopped = member.stopped();
     let (mut state_changes, mut phase_sequence) = (member.auth_changes(), 0);
     loop {
+        let mut hands_over = false;
         tokio::select! {
             _ = stopped.wait_for(|stopped| *stopped) => return,
             changed = changes.changed() => if changed.is_err() { return },
             _ = ticks.tick() => {}
             _ = state_changes.changed(), if member.follower.is_active() => {}
+            () = member.leases().handover_requested.notified() => hands_over = true,
+        }
+        if hands_over {
+            member.leases().write_all_checkpoints(&member).await;
         }
         // The deadlines of an earlier phase lack the renewals that went to the source.
         let state = member.reader().follow_state();
@@ -55,6 +63,27 @@ pub(crate) async fn run_expiry(member: Arc<Member>) {
     }
 }
 
+/// The term and the applied log index at which the leader takes a decision on leases.
+#[derive(Clone, Copy)]
+struct Fence {
+    term: u64,
+    index: u64,
+}
+
+impl Fence {
+    /// Order: the caller reads the deadlines afterwards, when they have all grants up to the index.
+    fn now(member: &Member, term: u64) -> Self {
+        let is_supported = member.reader().state_machine_version() >= LEASE_FENCE_VERSION;
+        let index = if is_supported { member.consensus().metrics().applied_index } else { 0 };
+        Self { term, index }
+    }
+
+    async fn propose(self, member: &Member, request: command::Request) -> Result<(), ServeError> {
+        let identity = CallerIdentity::default();
+        member.propose_with_fences(&identity, "", request, self.term, self.index).await.map(drop)
+    }
+}
+
 impl LeaseExpiry {
     fn end_term(&self) {
         self.deadlines.lock().end_term();
@@ -66,8 +95,9 @@ impl LeaseExpiry {
     /// Order: all entries of earlier terms are applied first. Otherwise an in-flight entry that
     /// clears a checkpoint would be missed, and a renewed lease would expire early.
     ///
-    /// Each lease gets an extra election timeout. This covers the time without a leader, and
-    /// renewals that the previous leader accepted until its leader lease ran out.
+    /// Each lease gets an extra election timeout, and at least [`LEASE_EXTENSION_MIN`]. This covers
+    /// the time without a leader, and renewals that the previous leader accepted after it was cut
+    /// off.
     async fn start_term(&self, member: &Member, term: u64) {
         // A leader that lost its quorum may resume in the same term while an earlier revoke is
         // still in flight: a new command is ordered after that revoke.
@@ -88,8 +118,10 @@ impl LeaseExpiry {
             granted_ttl_s: lease.granted_ttl_s,
             remaining_ttl_s: lease.remaining_ttl_s,
         });
-        deadlines.start_term(term, known, member.config().election_timeout, self.clock.now());
+        let extension = member.config().election_timeout.max(LEASE_EXTENSION_MIN);
+        deadlines.start_term(term, known, extension, self.clock.now());
         drop(deadlines);
+        self.changed.notify_waiters();
         tracing::info!(term, leases = leases.len(), "this leader now expires leases");
     }
 
@@ -110,10 +142,11 @@ impl LeaseExpiry {
         let mut has_more = true;
         loop {
             if has_more && revokes.len() <= window / 2 {
+                let fence = Fence::now(member, term);
                 let (now, free) = (self.clock.now(), window - revokes.len());
                 let expired = self.deadlines.lock().expired(now, free);
                 has_more = expired.len() == free && now < end;
-                revokes.extend(expired.into_iter().map(|id| self.revoke(member, id, term)));
+                revokes.extend(expired.into_iter().map(|id| self.revoke(member, id, fence)));
             }
             // A revoke without a response must not block the task: it is tried again later.
             let finished = tokio::time::timeout(LEASE_SCAN_INTERVAL, revokes.next()).await;
@@ -123,12 +156,12 @@ impl LeaseExpiry {
         }
     }
 
-    async fn revoke(&self, member: &Member, id: LeaseId, term: u64) {
+    async fn revoke(&self, member: &Member, id: LeaseId, fence: Fence) {
         if member.reader().lease(id).is_some() {
             let request = LeaseRevokeRequest { id: id.0 };
             let request = command::Request::LeaseRevoke(request);
-            match member.propose_fenced(request, term).await {
-                Ok(_) => drop(self.expired.fetch_add(1, Ordering::Relaxed)),
+            match fence.propose(member, request).await {
+                Ok(()) => drop(self.expired.fetch_add(1, Ordering::Relaxed)),
                 Err(error) => {
                     tracing::debug!(lease_id = %id, %error, "revoke of an expired lease failed");
                 }
@@ -142,45 +175,57 @@ impl LeaseExpiry {
     }
 
     async fn write_checkpoints(&self, member: &Member, term: u64) {
+        let fence = Fence::now(member, term);
         let now = self.clock.now();
         let due = self.deadlines.lock().due_checkpoints(now, LEASE_CHECKPOINTS_PER_COMMAND_MAX);
-        self.write(member, term, &due).await;
+        self.write_round(member, fence, &due).await;
     }
 
-    /// Writes the remaining time of every lease to the log, for the next leader. Does nothing on a
-    /// follower.
+    /// Has the remaining time of every lease written to the log, for the next leader. Does nothing
+    /// on a follower.
+    ///
+    /// *Cancellation*: the leader's task still writes the checkpoints, as it does after a timeout.
     pub(crate) async fn hand_over(&self, member: &Member) {
-        let (term, all) = {
-            let mut deadlines = self.deadlines.lock();
-            let Some(term) = deadlines.term() else { return };
-            (term, deadlines.all_checkpoints(self.clock.now()))
-        };
-        let writing = async {
-            for chunk in all.chunks(LEASE_CHECKPOINTS_PER_COMMAND_MAX) {
-                self.write(member, term, chunk).await;
-            }
-        };
+        if !member.leadership().is_leader {
+            return;
+        }
+        let finished = self.handover_finished.notified();
+        self.handover_requested.notify_one();
         // A member without a quorum must still be able to stop. Its leases then restart without
         // these checkpoints.
-        if tokio::time::timeout(LEASE_HANDOVER_TIMEOUT, writing).await.is_err() {
-            tracing::warn!(leases = all.len(), "failed to checkpoint some leases");
+        if tokio::time::timeout(LEASE_HANDOVER_TIMEOUT, finished).await.is_err() {
+            let leases = self.deadlines.lock().len();
+            tracing::warn!(leases, "failed to checkpoint some leases");
         }
     }
 
-    async fn write(&self, member: &Member, term: u64, due: &[(LeaseId, i64)]) {
+    async fn write_all_checkpoints(&self, member: &Member) {
+        let term = self.deadlines.lock().term();
+        if let Some(term) = term {
+            let fence = Fence::now(member, term);
+            let all = self.deadlines.lock().all_checkpoints(self.clock.now());
+            self.write_round(member, fence, &all).await;
+        }
+        self.handover_finished.notify_waiters();
+    }
+
+    /// Writes a round of checkpoints, and then lets the renewals of these leases continue.
+    async fn write_round(&self, member: &Member, fence: Fence, due: &[(LeaseId, i64)]) {
         if due.is_empty() {
             return;
         }
-        let ids: Vec<LeaseId> = due.iter().map(|(id, _)| *id).collect();
-        let checkpoints = due
-            .iter()
-            .map(|(id, remaining_ttl)| LeaseCheckpoint { id: id.0, remaining_ttl: *remaining_ttl })
-            .collect();
-        let request = command::Request::LeaseCheckpoint(LeaseCheckpointRequest { checkpoints });
-        if let Err(error) = member.propose_fenced(request, term).await {
-            tracing::debug!(%error, "checkpoint of leases failed");
+        for chunk in due.chunks(LEASE_CHECKPOINTS_PER_COMMAND_MAX) {
+            let checkpoints = chunk
+                .iter()
+                .map(|&(LeaseId(id), remaining_ttl)| LeaseCheckpoint { id, remaining_ttl })
+                .collect();
+            let request = command::Request::LeaseCheckpoint(LeaseCheckpointRequest { checkpoints });
+            if let Err(error) = fence.propose(member, request).await {
+                tracing::debug!(%error, "checkpoint of leases failed");
+                break;
+            }
         }
-        self.deadlines.lock().settle_checkpoints(term, &ids);
+        self.deadlines.lock().settle_checkpoints();
         self.changed.notify_waiters();
     }
 

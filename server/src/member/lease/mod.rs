@@ -1,13 +1,15 @@
 //! Lease expiry on the leader: renewals, deadlines and checkpoints.
 //!
-//! Invariants: only the leader keeps deadlines. A lease is renewed only by a leader that a quorum
-//! acknowledged less than an election timeout ago, and a new leader adds an election timeout to
+//! Invariants: only the leader keeps deadlines. A renewal is acknowledged only by a leader that a
+//! quorum followed less than `LEASE_EXTENSION_MIN` ago, and a new leader adds at least that time to
 //! every lease, so no renewed lease expires early. For the same reason, a checkpoint of the
 //! remaining TTL, even one still in flight, is cleared through the log *before* the next renewal is
-//! acknowledged. Revokes and checkpoints carry the term in which they were decided, and are
-//! rejected in any other term. Must not know: gRPC.
+//! acknowledged. Only the task in `keeper`, which no caller can cancel, writes checkpoints. Revokes
+//! and checkpoints carry the term and the log index at which they were decided, so they affect
+//! neither another term nor a later lease with the same ID. Must not know: gRPC.
 
 mod deadlines;
+mod forward;
 mod keeper;
 mod renew;
 
@@ -17,12 +19,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use store::{AppliedBatch, LeaseId, Reader, Response};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
-use crate::clock::Clock;
+use crate::clock::{Clock, Moment};
 use deadlines::Deadlines;
+pub(crate) use forward::ForwardQueue;
 pub(crate) use keeper::run_expiry;
 pub(crate) use renew::LeaderCallHandler;
+
+/// The maximum number of renewals that query the Raft core at a time. The core handles queries
+/// before acknowledgements, so thousands of them would cost it the leadership.
+const LEADERSHIP_CHECKS_MAX: usize = 16;
 
 /// This member's state for expiring leases.
 pub(crate) struct LeaseExpiry {
@@ -31,6 +38,14 @@ pub(crate) struct LeaseExpiry {
     /// Wakes waiting renewals when a revoke is applied, a checkpoint is decided or leadership
     /// changes.
     changed: Notify,
+    handover_requested: Notify,
+    handover_finished: Notify,
+    /// The time at which the latest successful confirmation of this member's leadership began.
+    confirmed_at: Mutex<Option<Moment>>,
+    leadership_checks: Semaphore,
+    forwarding_turns: Semaphore,
+    /// The queue that all time-to-live requests share.
+    queries: ForwardQueue,
     renewed: AtomicU64,
     expired: AtomicU64,
 }
@@ -42,6 +57,12 @@ impl LeaseExpiry {
             deadlines: Mutex::new(Deadlines::new(checkpoint_interval)),
             clock,
             changed: Notify::new(),
+            handover_requested: Notify::new(),
+            handover_finished: Notify::new(),
+            confirmed_at: Mutex::new(None),
+            leadership_checks: Semaphore::new(LEADERSHIP_CHECKS_MAX),
+            forwarding_turns: Semaphore::new(forward::TURNS_MAX),
+            queries: ForwardQueue::default(),
             renewed: AtomicU64::new(0),
             expired: AtomicU64::new(0),
         }

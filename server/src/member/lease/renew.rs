@@ -1,5 +1,6 @@
 //! Lease keep-alive and time-to-live requests. The leader handles them, and other members forward
-//! them to the leader.
+//! them to the leader. Both requests are safe to repeat, so a member tries again after every
+//! failure, and as soon as the leader is replaced.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -18,8 +19,10 @@ use proto::peer::{AskLeaderRequest, AskLeaderResponse, Inquiry, Refusal, Report}
 use proto::status::EtcdError;
 use store::LeaseId;
 
-use super::LeaseExpiry;
 use super::deadlines::Renewal;
+use super::{ForwardQueue, LeaseExpiry};
+use crate::clock::Moment;
+use crate::limits::LEASE_EXTENSION_MIN;
 use crate::member::Member;
 use crate::member::error::ServeError;
 
@@ -31,38 +34,42 @@ const MISSING_LEASE_TTL_S: i64 = -1;
 
 /// The reason why this member could not handle a lease request as the leader.
 enum LeaseRequestError {
-    /// This member is not the leader, or not yet. Another member may be.
+    /// This member is not the leader, or cannot act as the leader at the moment. Another attempt
+    /// may succeed, here or at another member.
     NotLeading,
-    Failed(ServeError),
+    Stopped,
 }
 
 impl From<ServeError> for LeaseRequestError {
     fn from(error: ServeError) -> Self {
-        LeaseRequestError::Failed(error)
+        match error {
+            ServeError::Etcd(EtcdError::Stopped) => LeaseRequestError::Stopped,
+            _ => LeaseRequestError::NotLeading,
+        }
     }
 }
 
 impl LeaseExpiry {
     /// Renews a lease, locally or through the leader. Returns its TTL in seconds, or 0 if the lease
     /// does not exist.
-    pub(crate) async fn keep_alive(&self, member: &Member, id: LeaseId) -> Result<i64, ServeError> {
-        let attempts = async {
-            loop {
-                match self.renew_locally(member, id).await {
-                    Ok(ttl_s) => return Ok(ttl_s),
-                    Err(LeaseRequestError::Failed(error)) => return Err(error),
-                    Err(LeaseRequestError::NotLeading) => {}
-                }
-                let forwarded = LeaderRequest::LeaseKeepAlive(LeaseKeepAliveRequest { id: id.0 });
-                if let Some(LeaderResponse::LeaseKeepAlive(result)) =
-                    forward_to_leader(member, forwarded).await?
-                {
-                    return Ok(result.ttl);
-                }
-                tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
+    pub(crate) async fn keep_alive(
+        &self,
+        member: &Member,
+        queue: &ForwardQueue,
+        id: LeaseId,
+    ) -> Result<i64, ServeError> {
+        let attempt = || async move {
+            match self.renew_locally(member, id).await {
+                Err(LeaseRequestError::NotLeading) => {}
+                result => return result,
+            }
+            let forwarded = LeaderRequest::LeaseKeepAlive(LeaseKeepAliveRequest { id: id.0 });
+            match queue.forward(member, forwarded).await {
+                Some(LeaderResponse::LeaseKeepAlive(result)) => Ok(result.ttl),
+                _ => Err(LeaseRequestError::NotLeading),
             }
         };
-        within_request_timeout(member, attempts).await
+        retry_until_timeout(member, attempt).await
     }
 
     /// Returns the remaining TTL of a lease, locally or from the leader. The caller fills in the
@@ -72,66 +79,83 @@ impl LeaseExpiry {
         member: &Member,
         request: LeaseTimeToLiveRequest,
     ) -> Result<LeaseTimeToLiveResponse, ServeError> {
-        let attempts = async {
-            loop {
-                match self.time_to_live_locally(member, &request).await {
-                    Ok(result) => return Ok(result),
-                    Err(LeaseRequestError::Failed(error)) => return Err(error),
-                    Err(LeaseRequestError::NotLeading) => {}
-                }
-                let forwarded = LeaderRequest::LeaseTimeToLive(request);
-                if let Some(LeaderResponse::LeaseTimeToLive(result)) =
-                    forward_to_leader(member, forwarded).await?
-                {
-                    return Ok(result);
-                }
-                tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
+        let attempt = || async move {
+            match self.time_to_live_locally(member, &request).await {
+                Err(LeaseRequestError::NotLeading) => {}
+                result => return result,
+            }
+            let forwarded = LeaderRequest::LeaseTimeToLive(request);
+            match self.queries.forward(member, forwarded).await {
+                Some(LeaderResponse::LeaseTimeToLive(result)) => Ok(result),
+                _ => Err(LeaseRequestError::NotLeading),
             }
         };
-        within_request_timeout(member, attempts).await
+        retry_until_timeout(member, attempt).await
     }
 
     async fn renew_locally(&self, member: &Member, id: LeaseId) -> Result<i64, LeaseRequestError> {
+        // Order: the deadline moves before the leadership is checked, so that a slow disk or quorum
+        // delays only the acknowledgement. Extending a lease is always safe.
+        let is_known = || member.reader().lease(id).is_some();
+        if !self.extend_deadline(member, id).await && is_known() {
+            return Err(LeaseRequestError::NotLeading);
+        }
         // The leader's own lease is enough to renew a lease without asking peers. If there is a
         // newer leader anyway, it was elected after a quorum had acknowledged this one, less than
-        // an election timeout ago. It gives every lease its full TTL plus an election timeout, so
-        // no lease expires before the time promised here. A lease that is missing here proves
-        // nothing, though: a newer leader may have granted it.
-        let is_known = || member.reader().lease(id).is_some();
-        if !(member.consensus().leads_by_lease().await && is_known()) {
+        // `LEASE_EXTENSION_MIN` ago. It gives every lease its full TTL plus that time, so no lease
+        // expires before the time promised here. A lease that is missing here proves nothing,
+        // though: a newer leader may have granted it.
+        if !(self.leads_by_lease(member).await && is_known()) {
             self.confirm_leadership(member).await?;
         }
         loop {
             let changed = self.changed.notified();
             let Some(lease) = member.reader().lease(id) else { return Ok(0) };
-            let now = self.clock.now();
-            let (result, term, (issued, uncleared)) = {
-                let deadlines = self.deadlines.lock();
-                (deadlines.may_renew(id, now), deadlines.term(), deadlines.checkpoint_status(id))
-            };
-            match result {
+            let renewal = self.deadlines.lock().renew(id, self.clock.now());
+            match renewal {
                 Renewal::NotLeading | Renewal::Unknown => {
                     return Err(LeaseRequestError::NotLeading);
                 }
                 // Compat: the renewal of an expired lease waits until it is revoked.
                 Renewal::Expired | Renewal::Checkpointing => changed.await,
+                Renewal::Checkpointed { term, round } => {
+                    clear_checkpoint(member, id, term).await?;
+                    self.deadlines.lock().on_cleared(id, round);
+                }
                 Renewal::Renewed => {
-                    if lease.remaining_ttl_s > 0 || uncleared {
-                        clear_checkpoint(member, id, term.unwrap_or(0)).await?;
-                    }
-                    let renewed = self.deadlines.lock().renew(id, issued, self.clock.now());
-                    match renewed {
-                        Renewal::Renewed => {
-                            self.renewed.fetch_add(1, Ordering::Relaxed);
-                            return Ok(lease.granted_ttl_s);
-                        }
-                        // Another checkpoint was issued in the meantime, so try again.
-                        Renewal::Checkpointing => {}
-                        _ => return Err(LeaseRequestError::NotLeading),
-                    }
+                    self.renewed.fetch_add(1, Ordering::Relaxed);
+                    return Ok(lease.granted_ttl_s);
                 }
             }
         }
+    }
+
+    /// Extends a lease's deadline. Returns false if this member keeps no deadlines.
+    ///
+    /// A new leader sets its deadlines after one commit. Renewals wait for that, because their
+    /// repetitions would delay the commit.
+    async fn extend_deadline(&self, member: &Member, id: LeaseId) -> bool {
+        let extend = || self.deadlines.lock().renew(id, self.clock.now()) != Renewal::NotLeading;
+        let changed = self.changed.notified();
+        if extend() {
+            return true;
+        }
+        member.leadership().is_leader
+            && tokio::time::timeout(member.config().election_timeout, changed).await.is_ok()
+            && extend()
+    }
+
+    async fn leads_by_lease(&self, member: &Member) -> bool {
+        let _turn = self.leadership_checks.acquire().await;
+        self.may_rely_on_leader_lease(member) && member.consensus().leads_by_lease().await
+    }
+
+    /// Returns whether the leader's lease is recent enough for the extension of any next leader.
+    /// That lease lasts for almost this member's election timeout, which may be the longest.
+    fn may_rely_on_leader_lease(&self, member: &Member) -> bool {
+        let is_recent = |at: Moment| at.until(self.clock.now()) < LEASE_EXTENSION_MIN;
+        member.config().election_timeout <= LEASE_EXTENSION_MIN
+            || self.confirmed_at.lock().is_some_and(is_recent)
     }
 
     async fn time_to_live_locally(
@@ -161,11 +185,13 @@ impl LeaseExpiry {
         if !member.leadership().is_leader {
             return Err(LeaseRequestError::NotLeading);
         }
+        let began = self.clock.now();
         member.read_index().await.map_err(ServeError::from)?;
-        match member.leadership().is_leader {
-            true => Ok(()),
-            false => Err(LeaseRequestError::NotLeading),
+        if !member.leadership().is_leader {
+            return Err(LeaseRequestError::NotLeading);
         }
+        *self.confirmed_at.lock() = Some(began);
+        Ok(())
     }
 }
 
@@ -175,38 +201,44 @@ async fn clear_checkpoint(member: &Member, id: LeaseId, term: u64) -> Result<(),
     member.propose_fenced(command::Request::LeaseCheckpoint(request), term).await.map(drop)
 }
 
-/// Forwards a request to the leader once. Returns `None` if there was no result and the caller may
-/// retry.
-async fn forward_to_leader(
+/// Repeats an attempt until it has a result. Gives up an attempt once there is a leader of a later
+/// term, because a frozen leader never responds.
+async fn retry_until_timeout<T, F: Future<Output = Result<T, LeaseRequestError>>>(
     member: &Member,
-    forwarded: LeaderRequest,
-) -> Result<Option<LeaderResponse>, ServeError> {
-    if member.leadership().is_leader {
-        return Ok(None);
-    }
-    let Ok(AskLeaderResponse { response, .. }) = member.consensus().call_leader(forwarded).await
-    else {
-        return Ok(None);
-    };
-    match response {
-        Some(LeaderResponse::Error(text)) => match EtcdError::from_message(&text) {
-            Some(error) => Err(error.into()),
-            None => Err(ServeError::Storage(text)),
-        },
-        Some(LeaderResponse::Refusal(_)) | None => Ok(None),
-        other => Ok(other),
-    }
-}
-
-async fn within_request_timeout<T>(
-    member: &Member,
-    attempts: impl Future<Output = Result<T, ServeError>>,
+    attempt: impl Fn() -> F,
 ) -> Result<T, ServeError> {
+    let attempts = async move {
+        loop {
+            let term = member.consensus().term();
+            let result = tokio::select! {
+                biased;
+                result = attempt() => result,
+                error = wait_for_next_leader(member, term) => Err(error),
+            };
+            match result {
+                Ok(response) => return Ok(response),
+                Err(LeaseRequestError::Stopped) => return Err(EtcdError::Stopped.into()),
+                Err(LeaseRequestError::NotLeading) => {}
+            }
+            tokio::time::sleep(FORWARD_RETRY_INTERVAL).await;
+            // Attempts without a leader would only take processor time from the election.
+            drop(
+                member.consensus().leadership_changes().wait_for(|now| now.leader.is_some()).await,
+            );
+        }
+    };
     match tokio::time::timeout(member.config().request_timeout(), attempts).await {
         Ok(result) => result,
         Err(_) if member.leadership().leader.is_none() => Err(EtcdError::NoLeader.into()),
         Err(_) => Err(EtcdError::Timeout.into()),
     }
+}
+
+/// Waits until a term after `term` has a leader, or consensus has stopped.
+async fn wait_for_next_leader(member: &Member, term: u64) -> LeaseRequestError {
+    let mut changes = member.consensus().leadership_changes();
+    let is_replaced = changes.wait_for(|now| now.term > term && now.leader.is_some()).await.is_ok();
+    if is_replaced { LeaseRequestError::NotLeading } else { LeaseRequestError::Stopped }
 }
 
 /// Handles the requests that followers forward to this member as the leader.
@@ -267,7 +299,7 @@ async fn respond(
 fn error_response(failure: LeaseRequestError) -> LeaderResponse {
     match failure {
         LeaseRequestError::NotLeading => rejection(Reason::NotLeader, "does not lead"),
-        LeaseRequestError::Failed(error) => LeaderResponse::Error(error.to_string()),
+        LeaseRequestError::Stopped => rejection(Reason::Stopping, "the member stops"),
     }
 }
 

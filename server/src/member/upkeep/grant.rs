@@ -91,7 +91,7 @@ fn explain_mismatch(members: &[ClusterMember], id: u64, peer_urls: &[String]) ->
     if members.iter().any(|it| it.id.0 == id) {
         "--initial-advertise-peer-urls differs from this member's URLs in the member list"
     } else if members.iter().any(|it| have_same_urls(&it.peer_urls, peer_urls)) {
-        "the member at these peer URLs has another ID now: start with an empty data directory"
+        "the member at these peer URLs has another ID now: move the old data directory aside"
     } else {
         "this member was removed, or the cluster was forced to continue without it"
     }

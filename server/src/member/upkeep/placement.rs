@@ -44,6 +44,7 @@ impl LeaderPlacement {
         let reports = leader.collect_reports(Inquiry::default()).await;
         let index = std::mem::replace(&mut self.index, leader.reader.applied_index());
         let current = voters.into_iter().filter(|id| leader.consensus.agrees(MemberId(*id), index));
+        let current = current.filter(|id| leader.consensus.has_space_to_lead(MemberId(*id)));
         let candidates = current.filter_map(|id| Some((id, health_of(&reports, id)?)));
         let Some(successor) = self.choose(&leader.health_report(), candidates).map(MemberId) else {
             return;

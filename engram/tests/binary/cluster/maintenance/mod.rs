@@ -2,6 +2,7 @@
 
 mod adoption;
 mod backups;
+mod full_disk;
 mod membership;
 mod recovery;
 

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::status::{Reason, Status};
-use api_storage::storage::{PageRequest, Revision};
+use api_storage::storage::{PageRequest, Revision, StorageError};
 use registry::{
     CreateOptions, DeleteOptions, GetOptions, Input, IpFamily, Registry, Target, UpdateOptions,
 };
@@ -93,7 +93,12 @@ pub(crate) async fn announce(registry: &Registry, ip: IpAddr, port: u16) -> Resu
     let value = value.to_string().into_bytes().into();
     let revision = existing.map_or(Revision::NONE, |existing| existing.revision);
     // A conflict is harmless: another process with the same address has just renewed the key.
-    storage.replace(&key, revision, value, Some(LEASE_TTL)).await.map_err(failed)?;
+    match storage.replace(&key, revision, value, Some(LEASE_TTL)).await {
+        // The server must become ready, because deleting objects is the way to free space. No
+        // server can renew its key, so the endpoints stay as they are.
+        Err(StorageError::NoSpace) => return Ok(()),
+        renewed => renewed.map_err(failed)?,
+    };
     reconcile_endpoints(registry, IpFamily::of(ip), port).await
 }
 
@@ -105,7 +110,7 @@ pub(crate) async fn withdraw(registry: &Registry, ip: IpAddr, port: u16) -> Resu
     reconcile_endpoints(registry, IpFamily::of(ip), port).await
 }
 
-fn failed(error: api_storage::storage::StorageError) -> Status {
+fn failed(error: StorageError) -> Status {
     Status::unavailable(format!("the API servers of this cluster are not known: {error}"))
 }
 

@@ -102,8 +102,11 @@ async fn ensure(registry: &Registry, assumed: &ClusterAssumptions) -> Result<(),
     futures::future::try_join_all(namespaces).await?;
     let others = objects(assumed).into_iter().chain([token_tracking(registry)]);
     let others = others.map(|object| create_if_missing(registry, object));
-    let others = futures::future::try_join_all(others);
-    tokio::try_join!(others, authentication::publish(registry, assumed))?;
+    // A failure must not cancel the other writes. A cancelled creation of the Service keeps its
+    // address, and no server becomes ready until that leak is repaired.
+    let others = futures::future::join_all(others);
+    let (others, published) = tokio::join!(others, authentication::publish(registry, assumed));
+    others.into_iter().chain([published]).collect::<Result<(), _>>()?;
     // Services get addresses from the ranges of the flag in any case, so a failure is not fatal.
     if let Err(status) = add_secondary_range(registry, assumed.service_ranges).await {
         tracing::warn!(error = status.message, "failed to add a range to the default ServiceCIDR");

@@ -2,8 +2,8 @@
 //! queue in order of their create revision.
 //!
 //! Invariants: all operations go through the KV and Lease services with the caller's credentials,
-//! so validation, permissions and limits are checked only there; a caller that disconnects while
-//! waiting leaves no key behind. Must not know: whether the Lock or the Election service is
+//! so validation, permissions and limits are checked only there; the end of a waiting call never
+//! deletes a key that holds the lock. Must not know: whether the Lock or the Election service is
 //! calling.
 
 mod own_client;

@@ -16,12 +16,13 @@ use proto::spliced;
 use proto::status::EtcdError;
 use services::etcdserverpb::kv_server::Kv as _;
 use services::etcdserverpb::lease_server::Lease as _;
+use tokio::task::JoinSet;
 use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Status};
 
 use crate::api::services::status::status;
 use crate::api::services::stream_end::StreamEnd;
-use crate::api::services::watch_guard::{WatchedRange, watch_call};
+use crate::api::services::watch_guard::{WatchedRange, check_on_auth_changes, watch_call};
 use crate::api::services::{KvService, LeaseService};
 use crate::member::Member;
 use crate::member::auth::Caller;
@@ -110,7 +111,16 @@ impl OwnClient {
             let _first = owner.set(caller.owner(identity));
         }
         control.create(request).await;
-        OwnWatch { member: Arc::clone(&self.member), output, watched, waiting: VecDeque::new() }
+        let watched = Arc::new(watched);
+        OwnWatch {
+            member: Arc::clone(&self.member),
+            output,
+            watched: Arc::clone(&watched),
+            _checks: check_on_auth_changes(&self.member, move |now| {
+                _ = watched.permission_error(now)
+            }),
+            waiting: VecDeque::new(),
+        }
     }
 }
 
@@ -124,7 +134,8 @@ pub(crate) struct OwnWatch {
     member: Arc<Member>,
     output: watch::WatchOutput,
     /// The watched range, which is checked against the caller's read permission for each event.
-    watched: WatchedRange,
+    watched: Arc<WatchedRange>,
+    _checks: JoinSet<()>,
     waiting: VecDeque<(ResponseHeader, Event)>,
 }
 

@@ -3,9 +3,9 @@
 //! deleted.
 //!
 //! Invariants: a position is taken in a single transaction, so two callers never both see
-//! themselves as second; repeated requests with the same lease keep the same position. Compat: the
-//! keys and their order match etcd's client library, so its locks and elections interoperate with
-//! these.
+//! themselves as second; repeated requests with the same lease keep the same position. A key that
+//! has reached the head stays there until its owner or its lease deletes it. Compat: the keys and
+//! their order match etcd's client library, so its locks and elections interoperate with these.
 
 use bytes::Bytes;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -16,9 +16,8 @@ use proto::etcdserverpb::{
 };
 use proto::key_range::prefix_end;
 use proto::mvccpb::KeyValue;
-use proto::mvccpb::event::EventType;
 use proto::spliced::{self, response_op};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::own_client::{FirstKey, OwnClient, OwnWatch, decode_key_value};
 
@@ -37,14 +36,15 @@ pub(crate) struct QueuePlace {
 }
 
 /// The result of joining a queue.
+#[derive(Clone)]
 pub(crate) struct EnqueueOutcome {
     pub(crate) place: QueuePlace,
     /// The response header of the transaction that joined the queue.
     pub(crate) header: ResponseHeader,
-    /// The caller's existing key-value pair, if the caller was already in the queue.
-    pub(crate) before: Option<KeyValue>,
+    /// The revision at which the key was last written. A later call that waits changes it.
+    mod_revision: i64,
     /// The create revision of the key at the head of the queue.
-    pub(crate) first: Option<i64>,
+    first: Option<i64>,
 }
 
 impl EnqueueOutcome {
@@ -52,17 +52,69 @@ impl EnqueueOutcome {
     pub(crate) fn is_first(&self) -> bool {
         self.first.is_none_or(|first| first == self.place.create_revision)
     }
+
+    /// Deletes the key of a call that has ended while it waited.
+    ///
+    /// This write may be applied at any later time, when the client has repeated its call. It
+    /// therefore keeps a key that another call has written since, and a key at the head of the
+    /// queue, which another call may have returned without a write.
+    pub(crate) async fn abandon(&self, client: &OwnClient, prefix: &[u8]) -> Result<(), Status> {
+        let QueuePlace { key, create_revision } = &self.place;
+        let delete = DeleteRangeRequest { key: key.clone(), ..Default::default() };
+        let is_first = Compare {
+            result: CompareResult::Greater.into(),
+            range_end: prefix_end(prefix).into(),
+            ..create_revision_equals(&Bytes::copy_from_slice(prefix), create_revision - 1)
+        };
+        let delete_unless_first = TxnRequest {
+            compare: vec![is_first],
+            success: Vec::new(),
+            failure: operations([Op::RequestDeleteRange(delete)]),
+        };
+        let request = TxnRequest {
+            compare: vec![self.compare_unchanged()],
+            success: operations([Op::RequestTxn(delete_unless_first)]),
+            failure: Vec::new(),
+        };
+        client.txn(request).await.map(drop)
+    }
+
+    /// Writes the key of an earlier call again, so that the cleanup of that call leaves it alone.
+    /// Returns `None` if the key was deleted since it was read or, with `yields`, if another call
+    /// has written it.
+    pub(crate) async fn take_over(
+        &self,
+        client: &OwnClient,
+        lease: i64,
+        value: Bytes,
+        yields: bool,
+    ) -> Result<Option<Self>, Status> {
+        let put = PutRequest { key: self.place.key.clone(), value, lease, ..Default::default() };
+        let exists = create_revision_equals(&self.place.key, self.place.create_revision);
+        let compare = vec![if yields { self.compare_unchanged() } else { exists }];
+        let success = operations([Op::RequestPut(put)]);
+        let written = client.txn(TxnRequest { compare, success, failure: Vec::new() }).await?;
+        let mod_revision = written.header.unwrap_or_default().revision;
+        Ok(written.succeeded.then(|| Self { mod_revision, ..self.clone() }))
+    }
+
+    fn compare_unchanged(&self) -> Compare {
+        Compare {
+            target: CompareTarget::Mod.into(),
+            target_union: Some(TargetUnion::ModRevision(self.mod_revision)),
+            ..create_revision_equals(&self.place.key, 0)
+        }
+    }
 }
 
 impl QueuePlace {
-    /// Adds the key for `lease` to the queue under `prefix`, or finds the key if that lease is
-    /// already queued.
-    pub(crate) async fn enqueue(
+    /// Creates the key for `lease` unless it exists. Also returns the existing key-value pair.
+    pub(crate) async fn create_or_find(
         client: &OwnClient,
         prefix: &[u8],
         lease: i64,
         value: Bytes,
-    ) -> Result<EnqueueOutcome, Status> {
+    ) -> Result<(EnqueueOutcome, Option<KeyValue>), Status> {
         let key = key_of(prefix, lease);
         let put = PutRequest { key: key.clone(), value, lease, ..Default::default() };
         let own = RangeRequest { key: key.clone(), ..Default::default() };
@@ -77,9 +129,10 @@ impl QueuePlace {
         let before = if response.succeeded { None } else { first_of(&response, 0)? };
         let first = first_of(&response, 1)?.map(|first| first.create_revision);
         let header = response.header.unwrap_or_default();
-        let create_revision =
-            before.as_ref().map_or(header.revision, |before| before.create_revision);
-        Ok(EnqueueOutcome { place: QueuePlace { key, create_revision }, header, before, first })
+        let create_revision = before.as_ref().map_or(header.revision, |it| it.create_revision);
+        let mod_revision = before.as_ref().map_or(header.revision, |it| it.mod_revision);
+        let place = QueuePlace { key, create_revision };
+        Ok((EnqueueOutcome { place, header, mod_revision, first }, before))
     }
 
     /// Returns the key at the head of the queue under `prefix`.
@@ -92,19 +145,15 @@ impl QueuePlace {
         client.watch(prefix.to_vec().into(), prefix_end(prefix).into(), from).await
     }
 
-    /// Returns the range request that reads the caller's own key.
-    pub(crate) fn range_request(&self) -> RangeRequest {
-        RangeRequest { key: self.key.clone(), ..Default::default() }
-    }
-
-    /// Waits until all keys with an earlier create revision are deleted.
+    /// Waits until all keys with an earlier create revision are deleted. Returns the header of a
+    /// read that found this position at the head, or `None` if the position was lost meanwhile.
     ///
     /// *Cancellation*: safe to drop, because it changes nothing.
     pub(crate) async fn wait_for_turn(
         &self,
         client: &OwnClient,
         prefix: &[u8],
-    ) -> Result<(), Status> {
+    ) -> Result<Option<ResponseHeader>, Status> {
         loop {
             let before = RangeRequest {
                 sort_order: SortOrder::Descend.into(),
@@ -112,10 +161,19 @@ impl QueuePlace {
                 ..oldest_of(prefix)
             };
             let found = client.first(before).await?;
-            let Some(ahead) = found.first else { return Ok(()) };
-            let mut watch = client.watch(ahead.key, Bytes::new(), found.header.revision).await;
-            while watch.next().await?.1.r#type != i32::from(EventType::Delete) {}
+            let Some(ahead) = found.first else { break };
+            let mut watch = client.watch(ahead.key, Bytes::new(), found.header.revision + 1).await;
+            // The queue is read again after any event, and after a compaction that may hide one.
+            match watch.next().await {
+                Err(error) if error.code() != Code::OutOfRange => return Err(error),
+                _ => {}
+            }
         }
+        // The key may have been deleted, and may have been created again at the end of the queue.
+        let own = RangeRequest { key: self.key.clone(), ..Default::default() };
+        let found = client.first(own).await?;
+        let is_held = found.first.is_some_and(|own| own.create_revision == self.create_revision);
+        Ok(is_held.then_some(found.header))
     }
 
     /// Writes a value to the caller's key if the key still has its original create revision.

@@ -1,0 +1,115 @@
+//! Tests the second seed of a standby that a compaction has overtaken.
+
+use std::sync::Arc;
+
+use proto::admin::FollowState;
+use proto::admin::follow_request::Action;
+use proto::admin::follow_state::Phase;
+use proto::etcdserverpb::{AlarmMember, AlarmType, DeleteRangeRequest};
+use proto::log::command::Request;
+
+use crate::source::{Condition, Damage, MockSource};
+use crate::standby::{QUOTA_BYTES, Standby};
+
+/// Returns a standby at revision 2, whose source has written `new` and is compacted at revision 4.
+async fn overtaken_standby() -> (Arc<MockSource>, Standby) {
+    let source = MockSource::new(1);
+    let standby = Standby::seeded(source.dialer(1)).await;
+    source.members[0].put("other", 1);
+    source.members[0].put("new", 1);
+    source.members[0].compact();
+    (source, standby)
+}
+
+/// Checks that the standby rejects its source's snapshot, and is still of use without the source.
+async fn assert_keeps_its_copy(source: &MockSource, standby: &Standby, reason: &str) {
+    standby.run().await;
+    assert!(standby.has("precious"), "{reason}: {:?}", standby.state());
+    let problems = standby.problems.lock().clone();
+    assert!(problems.iter().any(|it| it.contains(reason)), "{reason}: {problems:?}");
+    source.conditions.lock()[0] = Condition::Stopped;
+    assert_eq!(standby.command(Action::Promote, false).await, Ok(()));
+    assert!(standby.has("precious"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_half_imported_snapshot_raises_no_alarm() {
+    let (_source, standby) = overtaken_standby().await;
+    standby.run().await;
+    assert_eq!(standby.state().alarm, "");
+    assert!(standby.has("new"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn resume_continues_a_seed_that_an_alarm_has_stopped() {
+    let (_source, standby) = overtaken_standby().await;
+    let stopped = FollowState {
+        sequence: standby.state().sequence + 1,
+        phase: Phase::Seeding.into(),
+        alarm: "the hashes differ".to_owned(),
+        ..standby.state()
+    };
+    standby.store.apply(Request::Follow(stopped)).unwrap();
+    assert_eq!(standby.command(Action::Resume, false).await, Ok(()));
+    standby.run().await;
+    assert!(standby.has("new"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_with_changes_after_its_compaction_replaces_the_copy() {
+    let (source, standby) = overtaken_standby().await;
+    let delete = DeleteRangeRequest { key: "new".into(), range_end: "p".into(), prev_kv: false };
+    source.members[0].put("new", 2);
+    source.members[0].apply(Request::DeleteRange(delete)).unwrap();
+    source.members[0].put("new", QUOTA_BYTES * 9 / 10);
+    standby.run().await;
+    assert!(standby.has("new") && !standby.has("other"), "{:?}", standby.state());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_keeps_its_copy_if_the_snapshot_does_not_fit() {
+    // The small rows exceed the quota only together with the bytes that it counts for each row.
+    for (count, bytes) in [(1, QUOTA_BYTES), (QUOTA_BYTES / 50, 1)] {
+        let (source, standby) = overtaken_standby().await;
+        (0..count).for_each(|at| source.members[0].put(&format!("key{at}"), bytes));
+        assert!(source.members[0].reader().sizes().in_use_bytes > QUOTA_BYTES as u64);
+        assert_keeps_its_copy(&source, &standby, "exceed --quota-backend-bytes").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_keeps_its_copy_if_the_snapshot_is_incomplete_or_damaged() {
+    let cases: [(Damage, &str); 5] = [
+        (|rows| rows[4] = None, "a page is damaged"),
+        (|rows| rows.truncate(4), "it ends at revision 5, before 6"),
+        (|rows| rows.swap(0, 1), "damaged at revision 2"),
+        (|rows| drop(rows.remove(3)), "damaged at revision 6"),
+        // The next version of `new` lacks its predecessor.
+        (|rows| drop(rows.remove(2)), "damaged at revision 5"),
+    ];
+    for (damage, reason) in cases {
+        let (source, standby) = overtaken_standby().await;
+        source.members[0].put("new", 2);
+        source.members[0].put("last", 1);
+        *source.damage.lock() = damage;
+        assert_keeps_its_copy(&source, &standby, reason).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_keeps_its_copy_if_the_source_reports_corruption() {
+    let (source, standby) = overtaken_standby().await;
+    source.alarms.lock().push(AlarmMember { member_id: 1, alarm: AlarmType::Corrupt.into() });
+    assert_keeps_its_copy(&source, &standby, "CORRUPT alarm").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standby_keeps_its_copy_if_the_source_has_lost_its_data_and_overtaken_it_again() {
+    let (source, standby) = overtaken_standby().await;
+    source.members[0].wipe();
+    ["a", "b", "c"].iter().for_each(|key| source.members[0].put(key, 1));
+    source.members[0].compact();
+    standby.run().await;
+    assert!(standby.has("precious"));
+    assert!(standby.state().alarm.contains("another history"), "{:?}", standby.state());
+}

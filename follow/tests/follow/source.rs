@@ -1,0 +1,287 @@
+//! A source whose members are separate stores in memory. Its watches never send an event, so a
+//! standby gets all data from snapshots.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use engram_follow::{FollowError, Result, SourceDialer, SourceSnapshot, StoreLink};
+use futures::stream;
+use parking_lot::Mutex;
+use prost::Message;
+use proto::etcdserverpb as pb;
+use proto::log::command::Request;
+use proto::log::{Batch, Command, SourceRow};
+use proto::mvccpb::{Event, KeyValue};
+use services::codec::FittedCodec;
+use store::engine::Memory;
+use store::{LogId, Reader, ResponseMode, Revision, StorageError, Store, StoreOptions};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::server::Grpc;
+use tower::service_fn;
+
+const CLUSTER_ID: u64 = 0xe7cd;
+/// The duration of a snapshot's download.
+const DOWNLOAD: Duration = Duration::from_secs(3);
+
+/// A state machine without a log.
+pub(crate) struct MemoryStore(Mutex<Store>);
+
+impl MemoryStore {
+    pub(crate) fn new() -> Self {
+        let store = Store::open(Arc::new(Memory::new()), StoreOptions::default());
+        Self(Mutex::new(store.expect("an empty store opens")))
+    }
+
+    pub(crate) fn wipe(&self) {
+        *self.0.lock() = Self::new().0.into_inner();
+    }
+
+    pub(crate) fn reader(&self) -> Reader {
+        self.0.lock().reader()
+    }
+
+    pub(crate) fn apply(&self, request: Request) -> Result {
+        let mut store = self.0.lock();
+        let at = LogId { term: 1, index: store.position().index + 1 };
+        let commands = vec![Command { header: None, request: Some(request) }];
+        let batch = Batch { state_machine_version: 1, commands };
+        let mut applied = store.apply(at, &batch, ResponseMode::Skip).expect("memory works");
+        applied.outcomes.remove(0).result.map(drop).map_err(|error| error.0.into())
+    }
+
+    pub(crate) fn put(&self, key: &str, bytes: usize) {
+        let (key, value) = (key.to_owned().into(), vec![7; bytes].into());
+        let put = pb::PutRequest { key, value, ..Default::default() };
+        self.apply(Request::Put(put)).expect("the store accepts writes");
+    }
+
+    /// Compacts the store at its current revision.
+    pub(crate) fn compact(&self) {
+        let request =
+            pb::CompactionRequest { revision: self.reader().revision().0, physical: false };
+        self.apply(Request::Compaction(request)).expect("the revision is new");
+    }
+}
+
+/// The way in which a member of the source treats a new connection.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Condition {
+    Healthy,
+    Stopped,
+    Unreachable,
+    Paused,
+    RejectsLogin,
+}
+
+/// A change of the rows of a snapshot.
+pub(crate) type Damage = fn(&mut Vec<Option<SourceRow>>);
+
+pub(crate) struct MockSource {
+    pub(crate) members: Vec<MemoryStore>,
+    pub(crate) conditions: Mutex<Vec<Condition>>,
+    /// Alters each snapshot. A row that becomes `None` cannot be read.
+    pub(crate) damage: Mutex<Damage>,
+    pub(crate) alarms: Mutex<Vec<pb::AlarmMember>>,
+    /// If set, the next transaction fails at once, but takes effect after this time.
+    pub(crate) next_txn_delay: Mutex<Option<Duration>>,
+    /// Whether another client sends the next transaction first.
+    pub(crate) is_next_txn_overtaken: Mutex<bool>,
+}
+
+impl MockSource {
+    /// Creates members that all have the key `precious`.
+    pub(crate) fn new(size: usize) -> Arc<Self> {
+        let members = Vec::from_iter((0..size).map(|_| MemoryStore::new()));
+        members.iter().for_each(|member| member.put("precious", 1));
+        let conditions = Mutex::new(vec![Condition::Healthy; size]);
+        let intact: Damage = |_| ();
+        Arc::new(Self {
+            members,
+            conditions,
+            damage: Mutex::new(intact),
+            alarms: Mutex::default(),
+            next_txn_delay: Mutex::default(),
+            is_next_txn_overtaken: Mutex::default(),
+        })
+    }
+
+    /// Returns the access to the members with the first numbers.
+    pub(crate) fn dialer(self: &Arc<Self>, count: usize) -> Box<dyn SourceDialer> {
+        let endpoints = (0..count).map(|at| at.to_string()).collect();
+        Box::new(MockDialer { source: Arc::clone(self), endpoints })
+    }
+
+    fn serve_txn(
+        self: &Arc<Self>,
+        at: usize,
+        txn: pb::TxnRequest,
+    ) -> tonic::Result<pb::TxnResponse> {
+        if let Some(delay) = self.next_txn_delay.lock().take() {
+            let source = Arc::clone(self);
+            tokio::spawn(async move {
+                pass(delay).await;
+                source.serve_txn(at, txn)
+            });
+            return Err(Status::unavailable("the connection broke"));
+        }
+        if std::mem::take(&mut *self.is_next_txn_overtaken.lock()) {
+            self.serve_txn(at, txn.clone())?;
+        }
+        let member = &self.members[at];
+        let before = member.reader().revision().0;
+        member.apply(Request::Txn(txn)).expect("the store accepts writes");
+        let revision = member.reader().revision().0;
+        let header = Some(pb::ResponseHeader { revision, ..Default::default() });
+        Ok(pb::TxnResponse { header, succeeded: revision > before, responses: Vec::new() })
+    }
+
+    async fn serve(self: &Arc<Self>, at: usize, call: http::Request<Body>) -> http::Response<Body> {
+        if self.conditions.lock()[at] != Condition::Healthy {
+            return Status::unavailable("the connection broke").into_http();
+        }
+        let reader = self.members[at].reader();
+        let header = Some(pb::ResponseHeader {
+            cluster_id: CLUSTER_ID,
+            member_id: at as u64 + 1,
+            revision: reader.revision().0,
+            raft_term: 1,
+        });
+        match call.uri().path().trim_start_matches("/etcdserverpb.") {
+            "KV/Range" => {
+                let range = move |request| match reader.range(&request) {
+                    Ok(response) => Ok(proto::spliced::RangeResponse { header, ..response }),
+                    Err(error) => {
+                        let error = error.to_etcd_error().expect("memory works");
+                        Err(Status::out_of_range(error.message()))
+                    }
+                };
+                respond_with(call, range).await
+            }
+            "KV/Txn" => respond_with(call, |txn| self.serve_txn(at, txn)).await,
+            "Maintenance/HashKV" => {
+                let own = reader.hash_kv(Revision(0)).expect("memory works");
+                let (compact_revision, hash_revision) =
+                    (own.compact_revision.0, own.hash_revision.0);
+                let hash = own.hash;
+                respond(call, pb::HashKvResponse { header, hash, compact_revision, hash_revision })
+                    .await
+            }
+            "Maintenance/Alarm" => {
+                let alarms = self.alarms.lock().clone();
+                respond(call, pb::AlarmResponse { header, alarms }).await
+            }
+            "Cluster/MemberList" => {
+                let voter =
+                    |id| pb::Member { id, name: format!("m{}", id - 1), ..Default::default() };
+                let members = (1..=self.members.len() as u64).map(voter).collect();
+                respond(call, pb::MemberListResponse { header, members }).await
+            }
+            "Watch/Watch" => {
+                let silent = service_fn(|_: tonic::Request<()>| {
+                    std::future::ready(Ok(tonic::Response::new(stream::pending())))
+                });
+                Grpc::new(FittedCodec::<(), ()>::default()).server_streaming(silent, call).await
+            }
+            _ => respond(call, ()).await,
+        }
+    }
+}
+
+async fn respond<R: Message + Clone + 'static>(
+    call: http::Request<Body>,
+    response: R,
+) -> http::Response<Body> {
+    respond_with(call, move |(): ()| Ok(response.clone())).await
+}
+
+async fn respond_with<Q: Message + Default + 'static, R: Message + 'static>(
+    call: http::Request<Body>,
+    handle: impl Fn(Q) -> tonic::Result<R> + Send,
+) -> http::Response<Body> {
+    let service = service_fn(move |request: tonic::Request<Q>| {
+        std::future::ready(handle(request.into_inner()).map(tonic::Response::new))
+    });
+    Grpc::new(FittedCodec::<R, Q>::default()).unary(service, call).await
+}
+
+struct MockDialer {
+    source: Arc<MockSource>,
+    endpoints: Vec<String>,
+}
+
+impl MockDialer {
+    fn condition(&self, endpoint: &str) -> Condition {
+        self.source.conditions.lock()[number(endpoint)]
+    }
+}
+
+#[tonic::async_trait]
+impl SourceDialer for MockDialer {
+    fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    async fn connect(&self, endpoint: &str) -> io::Result<()> {
+        match self.condition(endpoint) {
+            Condition::Stopped => Err(ErrorKind::ConnectionRefused.into()),
+            Condition::Unreachable => std::future::pending().await,
+            _ => Ok(()),
+        }
+    }
+
+    async fn dial(&self, endpoint: &str) -> Result<StoreLink> {
+        match self.condition(endpoint) {
+            Condition::Healthy => {}
+            Condition::Stopped => return Err(Status::unavailable("connection refused").into()),
+            Condition::RejectsLogin => return Err(Status::unknown("authentication failed").into()),
+            Condition::Unreachable | Condition::Paused => std::future::pending().await,
+        }
+        let (source, at) = (Arc::clone(&self.source), number(endpoint));
+        Ok(StoreLink::new(service_fn(move |call: http::Request<Body>| {
+            let source = Arc::clone(&source);
+            async move { Ok::<_, Infallible>(source.serve(at, call).await) }
+        })))
+    }
+
+    /// Reads the first member, which is the one that a new standby connects to.
+    async fn snapshot(&self, _: &StoreLink) -> Result<SourceSnapshot> {
+        pass(DOWNLOAD).await;
+        let mut rows = Vec::new();
+        let head = self.source.members[0].reader().export::<StorageError>(&mut |name, row| {
+            let number = |at| i64::from_be_bytes(name[at..at + 8].try_into().expect("8 bytes"));
+            let kv = KeyValue { mod_revision: number(0), ..KeyValue::decode(row).expect("a row") };
+            let event = Event { r#type: (kv.version == 0).into(), kv: Some(kv), prev_kv: None };
+            rows.push(Some(SourceRow { event: Some(event), sub_revision: number(9) as u32 }));
+            Ok(())
+        });
+        (*self.source.damage.lock())(&mut rows);
+        Ok(SourceSnapshot {
+            compacted: head.expect("memory works").compacted.0,
+            restored_at: 0,
+            users: Default::default(),
+            read_rows: Box::new(move || {
+                let unreadable = || FollowError::UnusableSnapshot("a page is damaged".to_owned());
+                Box::pin(stream::iter(Vec::from_iter(
+                    rows.iter().map(|row| row.clone().ok_or_else(unreadable)),
+                )))
+            }),
+        })
+    }
+
+    async fn metrics(&self, _: &str, _: [(&str, &str); 3]) -> Result<[BTreeMap<String, f64>; 3]> {
+        Err(FollowError::Rejected("the mock serves no metrics".to_owned()))
+    }
+}
+
+/// Lets virtual time pass.
+pub(crate) async fn pass(span: Duration) {
+    tokio::time::sleep(span).await;
+}
+
+fn number(endpoint: &str) -> usize {
+    endpoint.parse().expect("a number")
+}

@@ -1,0 +1,89 @@
+//! Stops a member once its cluster reaches it and knows it with another data directory.
+//!
+//! The others reject such a member anyway. But a wiped founder may have founded an empty cluster
+//! with the same IDs, and would serve it to the clients of the real one.
+//!
+//! Invariant: a member that holds keys stops only for a leader that a quorum has confirmed, so a
+//! member that is left over from before a restore cannot stop the restored cluster. Must not know:
+//! how the member is replaced.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver as _;
+use proto::peer::{HelloRequest, PeerHeader};
+use store::MemberId;
+
+use super::membership::removal;
+use super::{Consensus, Core};
+use crate::peer::Lane;
+
+/// The revision of a store to which no key was ever written.
+const EMPTY_REVISION: i64 = 1;
+
+/// Stops this member if the header of an incoming call shows that it has lost its data.
+pub(super) fn stop_if_superseded(core: &Arc<Core>, header: Option<&PeerHeader>) {
+    let Some(header) = header.filter(|it| core.identity.is_for_other_directory(it)) else { return };
+    let is_proven = header.from_leader || core.reader.revision().0 <= EMPTY_REVISION;
+    if !is_proven || core.is_stopped() || core.fault.get().is_some() {
+        return;
+    }
+    let (own, witness) = (core.identity.member_id(), MemberId(header.from_member_id));
+    let fault = format!(
+        "member {witness} knows member {own} with another data directory: this member has lost its \
+         data, or was restored while the old cluster still ran. Keep the data of all other \
+         members. Check --data-dir; if the data is lost, replace this member with `engram ctl \
+         member replace`"
+    );
+    // A member that has applied nothing serves nothing at its next start either, and may still be
+    // repaired.
+    let has_served = core.reader.applied_index() > 0;
+    let (runtime, core) = (&core.runtime, Arc::clone(core));
+    // The work gets its own task, because the caller can go away.
+    drop(runtime.spawn(async move {
+        // Order: the process may exit as soon as the member stops.
+        if has_served {
+            let identity = Arc::clone(&core.identity);
+            let saved = core.blocking.run(move || identity.record_superseded(witness)).await;
+            if let Err(error) = saved.flatten() {
+                tracing::warn!(%error, "cannot record that this member must not start again");
+            }
+        }
+        core.stop_with_fault(fault);
+    }));
+}
+
+/// While this member is a confirmed leader, tells each member that does not follow it which data
+/// directory the cluster expects. Runs until the member stops.
+pub(crate) async fn notify_silent_members(core: Arc<Core>) {
+    let consensus = Consensus { core: Arc::clone(&core) };
+    let lease = core.config.timing.lease();
+    let work = async {
+        loop {
+            tokio::time::sleep(lease / 2).await;
+            if !core.leadership().is_leader {
+                continue;
+            }
+            let stored = Arc::clone(&core.metrics.borrow_watched().membership_config);
+            let members = stored.nodes().map(|(id, _)| MemberId(*id));
+            let calls =
+                members.filter(|id| !consensus.is_live(*id)).filter_map(|id| {
+                    let peer = core.peer(id, Lane::Requests)?;
+                    let header = PeerHeader { from_leader: true, ..core.identity.header_to(id) };
+                    let request = HelloRequest { header: Some(header), inquiry: None };
+                    Some(async move {
+                        tokio::time::timeout(lease, peer.hello(request)).await.ok()?.ok()
+                    })
+                });
+            // A member is also silent if it has forced a new cluster, which replaces this one.
+            for response in join_all(Vec::from_iter(calls)).await.iter().flatten() {
+                removal::check_response(&core, response);
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        () = core.stopped() => {}
+        () = work => {}
+    }
+}
