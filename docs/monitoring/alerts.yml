@@ -41,7 +41,17 @@ groups:
     expr: engram_disk_available_bytes{job=~"engram.*"} / engram_disk_reserve_bytes < 1.5
     for: 1m
     labels: {severity: critical}
-    annotations: {summary: "{{ $labels.instance }} will soon raise NOSPACE because its {{ $labels.volume }} volume is full"}
+    annotations: {summary: "{{ $labels.instance }} is or will soon be short of space on its {{ $labels.volume }} volume"}
+  - alert: EngramDiskFull
+    expr: engram_storage_fault{job=~"engram.*", reason="full"} == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} lags because its disk is full"}
+  - alert: EngramNoMajorityHasSpace
+    expr: engram_disk_shortage{job=~"engram.*", scope="cluster"} == 1
+    for: 1m
+    labels: {severity: critical}
+    annotations: {summary: "{{ $labels.instance }} rejects new data because no running majority has disk space"}
   - alert: EngramDiskHangs
     expr: engram_storage_fault{job=~"engram.*", reason="stalled"} == 1
     for: 1m
