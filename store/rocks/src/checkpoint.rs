@@ -44,8 +44,8 @@ impl RocksCheckpoint {
         options: &RocksOptions,
         open_engine: OpenEngine,
     ) -> Result<Self, StorageError> {
-        // With the default threshold (0), all column families are first flushed atomically, so
-        // there is no WAL to copy.
+        // The checkpoint's own flush may end too early; see `Database::flush`.
+        database.flush()?;
         rocksdb::checkpoint::Checkpoint::new(database.reads())
             .and_then(|checkpoint| checkpoint.create_checkpoint(directory))
             .map_err(engine_error)?;

@@ -123,7 +123,28 @@ impl Database {
         self.db.write_opt(writes, &self.write_options).map_err(engine_error)
     }
 
+    /// Makes all earlier writes durable.
+    ///
+    /// RocksDB 11.8 can return from an atomic flush when only an older flush has ended, because
+    /// `AtomicFlushMemTables` pairs the families with memtable IDs in the order of a hash map. Each
+    /// call still waits for at least one flush, and flushes end in order.
     pub(crate) fn flush(&self) -> Result<(), StorageError> {
+        self.request_flush()?;
+        for _ in 0..self.count_flushing_memtables()? {
+            self.request_flush()?;
+            if self.count_flushing_memtables()? == 0 {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn count_flushing_memtables(&self) -> Result<u64, StorageError> {
+        let count = |space| self.family_number(space, properties::NUM_IMMUTABLE_MEM_TABLE);
+        Space::ALL.into_iter().map(count).sum()
+    }
+
+    fn request_flush(&self) -> Result<(), StorageError> {
         let unused = self.db.cf_handle(rocksdb::DEFAULT_COLUMN_FAMILY_NAME);
         let families: Vec<&ColumnFamily> =
             Space::ALL.iter().map(|space| self.family(*space)).chain(unused).collect();

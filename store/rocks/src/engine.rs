@@ -1,7 +1,7 @@
 //! The `Engine` implementation on one RocksDB database.
 //!
-//! Data is durable once [`Engine::flush`] returns. RocksDB also flushes when the engine is dropped
-//! cleanly; a killed process loses unflushed data.
+//! Data is durable once [`Engine::flush`] returns. Unflushed data may be lost, even if the engine
+//! is dropped cleanly.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -21,7 +21,8 @@ pub struct RocksOptions {
     pub write_buffer_bytes: usize,
     /// The maximum number of open table files. RocksDB also needs memory for each open file.
     pub open_files_max: i32,
-    /// The number of threads for flushes and compactions.
+    /// The number of threads for flushes and compactions. Keep it below 8, so that RocksDB runs one
+    /// flush at a time.
     pub background_jobs: i32,
 }
 

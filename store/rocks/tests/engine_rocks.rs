@@ -482,3 +482,45 @@ fn verification_finds_no_damage_while_files_come_and_go() {
         }
     });
 }
+
+/// Checks that `read_durably` finds each new row while another thread flushes. That thread also
+/// writes to a second space, so the two spaces number their memtables differently.
+fn assert_durable_beside_other_flushes(
+    read_durably: impl Fn(&RocksMember, &dyn Engine) -> Result<Option<bytes::Bytes>, StorageError>,
+) {
+    let member = RocksMember::new();
+    let engine = member.engines.open_current().expect("opens");
+    let write = |space, value: Vec<u8>| {
+        let mut batch = WriteBatch::new();
+        batch.put(space, "row", value);
+        engine.write(batch).expect("writes");
+    };
+    for round in 0..40 {
+        write(Space::Meta, Vec::new());
+        write(Space::ALL[1 + round % 5], vec![7; 50_000]);
+        std::thread::scope(|scope| {
+            let other = scope.spawn(|| engine.flush().expect("flushes"));
+            while engine.flush_in_progress().is_none() && !other.is_finished() {
+                std::thread::yield_now();
+            }
+            write(Space::Meta, round.to_string().into());
+            let found = read_durably(&member, &*engine).expect("reads");
+            assert_eq!(found, Some(round.to_string().into()));
+        });
+    }
+}
+
+#[test]
+fn flush_that_overlaps_another_makes_all_earlier_writes_durable() {
+    assert_durable_beside_other_flushes(|_, engine| {
+        engine.flush()?;
+        engine.persisted(Space::Meta, b"row")
+    });
+}
+
+#[test]
+fn checkpoint_that_overlaps_a_flush_has_all_earlier_writes() {
+    assert_durable_beside_other_flushes(|member, engine| {
+        engine.checkpoint(&member.checkpoint_path())?.get(Space::Meta, b"row")
+    });
+}
