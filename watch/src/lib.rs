@@ -7,7 +7,7 @@
 //!  client task ◄── WatchOutput::next ◄──────────────────────────────┘
 //!                        ▲
 //!  scan task ──── Hub::scan_step: one read of History for all streams that are behind
-//!  value task ─── Hub::previous_values_step: previous values, unless a response needs only a few
+//!  value task ─── Hub::previous_values_step: the previous values for all streams
 //! ```
 //!
 //! Invariants:

@@ -43,8 +43,7 @@ const MIB: usize = 1024 * KIB;
 /// The accounted overhead of a queued batch, in addition to its events. *Units*: bytes.
 pub(crate) const BATCH_OVERHEAD_BYTES: usize = 256;
 
-/// The number of events whose previous values are read without a break. A stream's own task reads
-/// no more than these for a response.
+/// The number of events whose previous values are read without a break.
 pub(crate) const PREVIOUS_TURN_EVENTS_MAX: usize = 128;
 
 /// The number of turns in one step of reading previous values, which share the cost of a switch to

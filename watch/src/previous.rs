@@ -4,7 +4,8 @@
 //! Invariants:
 //! - A response consists of whole [runs](Run), which count the real size of their values.
 //! - A [turn](Delivery::read_turn) reads a bounded number of values and bytes. The waiting
-//!   deliveries take turns, so a large one delays another by one turn at a time.
+//!   deliveries take turns, so a large one delays another by one turn at a time. Streams that keep
+//!   up go first.
 //! - No queue holds a previous value. A run lives while a stream sends it, or while it is in a
 //!   cache of a fixed size.
 //!
@@ -34,10 +35,33 @@ pub(crate) type DeliveryOutcome = Result<Delivery, ReadError>;
 pub(crate) struct PreviousValues {
     history: Arc<dyn History>,
     response_bytes_max: usize,
-    /// The deliveries that wait for a turn, in order.
-    waiting: Mutex<VecDeque<(Delivery, oneshot::Sender<DeliveryOutcome>)>>,
+    waiting: Mutex<TurnQueues>,
     submitted: Notify,
     cache: Mutex<RunCache>,
+}
+
+type WaitingDelivery = (Delivery, oneshot::Sender<DeliveryOutcome>);
+
+/// The deliveries that wait for a turn, in order.
+#[derive(Default)]
+struct TurnQueues {
+    /// Live deliveries with few events.
+    small: VecDeque<WaitingDelivery>,
+    bulk: VecDeque<WaitingDelivery>,
+}
+
+impl TurnQueues {
+    fn is_empty(&self) -> bool {
+        self.small.is_empty() && self.bulk.is_empty()
+    }
+
+    /// Removes the delivery for a turn of a step. The last turn keeps bulk reads from starving.
+    fn take(&mut self, turn: usize) -> Option<WaitingDelivery> {
+        if turn + 1 == PREVIOUS_TURNS_PER_STEP && !self.bulk.is_empty() {
+            return self.bulk.pop_front();
+        }
+        self.small.pop_front().or_else(|| self.bulk.pop_front())
+    }
 }
 
 /// Keeps the newest runs alive for the other streams that have queued their batches.
@@ -79,7 +103,11 @@ impl PreviousValues {
     /// Queues a delivery until its next response is complete. Dropping the receiver cancels it.
     pub(crate) fn submit(&self, delivery: Delivery) -> oneshot::Receiver<DeliveryOutcome> {
         let (reply, outcome) = oneshot::channel();
-        self.waiting.lock().push_back((delivery, reply));
+        if delivery.is_small_and_live() {
+            self.waiting.lock().small.push_back((delivery, reply));
+        } else {
+            self.waiting.lock().bulk.push_back((delivery, reply));
+        }
         self.submitted.notify_one();
         outcome
     }
@@ -94,14 +122,14 @@ impl PreviousValues {
     /// Gives some turns to the queued deliveries. Returns false if there were none.
     pub(crate) fn step(&self) -> bool {
         for turn in 0..PREVIOUS_TURNS_PER_STEP {
-            let Some((mut delivery, reply)) = self.waiting.lock().pop_front() else {
+            let Some((mut delivery, reply)) = self.waiting.lock().take(turn) else {
                 return turn > 0;
             };
             if reply.is_closed() {
                 continue;
             }
             match delivery.read_turn(self) {
-                Ok(false) => self.waiting.lock().push_back((delivery, reply)),
+                Ok(false) => self.waiting.lock().bulk.push_back((delivery, reply)),
                 // The stream may have been closed.
                 result => drop(reply.send(result.map(|_| delivery))),
             }
@@ -175,9 +203,9 @@ impl Delivery {
         Self { recipients, header, batches: batches.into(), position, run, response, last }
     }
 
-    /// Returns whether one turn may read all events.
-    pub(crate) fn is_small(&self) -> bool {
-        self.batches.iter().map(|batch| batch.events).sum::<usize>() <= PREVIOUS_TURN_EVENTS_MAX
+    fn is_small_and_live(&self) -> bool {
+        let events: usize = self.batches.iter().map(|batch| batch.events).sum();
+        self.header.is_none() && events <= PREVIOUS_TURN_EVENTS_MAX
     }
 
     /// Returns whether events remain to be read.

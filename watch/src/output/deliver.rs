@@ -31,17 +31,7 @@ impl WatchOutput {
             let events = batches.iter().map(|batch| batch.events).sum();
             return self.emit(&recipients, last.last, &encoded, events);
         }
-        let mut delivery = Delivery::new(recipients, batches, None);
-        if !delivery.is_small() {
-            return self.deliveries.push_back(delivery);
-        }
-        // A client that keeps up needs only a few values, and reading them takes less time than a
-        // switch to another thread.
-        match delivery.read_turn(&self.shared.previous_values) {
-            Ok(true) => self.emit_response_of(delivery),
-            Ok(false) => self.deliveries.push_back(delivery),
-            Err(error) => self.failure = Some(Arc::new(error)),
-        }
+        self.deliveries.push_back(Delivery::new(recipients, batches, None));
     }
 
     /// Delivers a batch from history, with the revision `header` in its responses.

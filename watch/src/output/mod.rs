@@ -65,8 +65,8 @@ impl WatchOutput {
     /// Waits for the next response. Returns `None` if history could not be read; see
     /// [`WatchOutput::failure`].
     ///
-    /// *Blocking*: this task reads at most a few previous values, and the [`crate::Hub`]'s steps
-    /// read all else. *Cancellation*: dropping the future loses nothing.
+    /// *Blocking*: never, because the [`crate::Hub`]'s steps do all reading.
+    /// *Cancellation*: dropping the future loses nothing.
     pub async fn next(&mut self) -> Option<WatchResponse> {
         loop {
             if let Some(response) = self.ready.pop_front() {

@@ -72,29 +72,31 @@ fn a_response_ends_with_the_revision_whose_previous_value_fills_it() {
 }
 
 #[test]
-fn many_previous_values_are_not_read_by_the_task_of_the_stream() {
-    let world = TestHub::default();
-    let keys = put_keys(&world, 1000, 1);
-    let mut live = watch(&world, with_previous(all_from(0)));
-    delete_together(&world, &keys);
-    let mut resumed = watch(&world, with_previous(all_from(3)));
-    for client in [&mut live, &mut resumed] {
-        let reads_before = value_reads(&world);
-        assert!(client.poll().is_none());
-        world.hub.scan_step();
-        assert!(client.poll().is_none());
-        assert_eq!(value_reads(&world), reads_before);
-        assert_eq!(event_counts(&client.read_all()), [1000]);
+fn previous_values_are_not_read_by_the_task_of_the_stream() {
+    for count in [1, 1000] {
+        let world = TestHub::default();
+        let keys = put_keys(&world, count, 1);
+        let mut live = watch(&world, with_previous(all_from(0)));
+        delete_together(&world, &keys);
+        let mut resumed = watch(&world, with_previous(all_from(3)));
+        for client in [&mut live, &mut resumed] {
+            let reads_before = value_reads(&world);
+            assert!(client.poll().is_none());
+            world.hub.scan_step();
+            assert!(client.poll().is_none());
+            assert_eq!(value_reads(&world), reads_before);
+            assert_eq!(event_counts(&client.read_all()), [count]);
+        }
     }
 }
 
 #[test]
-fn streams_that_keep_up_share_previous_values_and_need_no_other_task() {
+fn streams_that_keep_up_share_previous_values() {
     let world = TestHub::default();
     let keys = put_keys(&world, 32, 8000);
     let mut clients = [(); 3].map(|()| watch(&world, with_previous(all_from(0))));
     shrink_in_one_entry(&world, &keys);
-    let responses = clients.each_mut().map(|client| client.poll().expect("a response"));
+    let responses = clients.each_mut().map(|client| client.read().expect("a response"));
     assert_eq!(event_counts(&responses), [32; 3]);
     assert_eq!(responses[0], responses[2]);
     assert_eq!(value_reads(&world), 32);
@@ -127,6 +129,18 @@ fn a_large_deletion_does_not_hold_up_the_previous_values_of_another_stream() {
     assert_eq!(small.poll().expect("a response").events.len(), 200);
     assert!(large.poll().is_none(), "a step is bounded");
     assert_eq!(event_counts(&large.read_all()), [6000]);
+}
+
+#[test]
+fn a_stream_that_keeps_up_does_not_wait_behind_many_large_deliveries() {
+    let world = TestHub::default();
+    let keys = put_keys(&world, 200, 1);
+    let mut large = [(); 40].map(|()| watch(&world, with_previous(all_from(0))));
+    let mut small = watch(&world, with_previous(key("k00000")));
+    delete_together(&world, &keys);
+    assert!(large.iter_mut().chain([&mut small]).all(|client| client.poll().is_none()));
+    assert!(world.hub.previous_values_step());
+    assert_eq!(small.poll().expect("a response").events.len(), 1);
 }
 
 #[test]
