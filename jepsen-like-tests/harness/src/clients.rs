@@ -197,6 +197,8 @@ async fn drive(
         url.trim_start_matches("http://").rsplit_once(':').context("a URL has a port")?;
     let inside = home.join(library.command[0]);
     let program = if inside.is_file() { inside } else { PathBuf::from(library.command[0]) };
+    // A file keeps the steps of a program that never ends.
+    let steps = folder.join("steps");
     let mut command = tokio::process::Command::new(program);
     command
         .args(&library.command[1..])
@@ -204,14 +206,19 @@ async fn drive(
         .arg(folder.join("scratch"))
         .current_dir(home)
         .stdin(std::process::Stdio::null())
+        .stdout(std::fs::File::create(&steps)?)
+        .stderr(std::process::Stdio::piped())
         .kill_on_drop(true);
-    let ended = tokio::time::timeout(PROGRAM_TIMEOUT, command.output());
-    let Ok(output) = ended.await else {
-        return Ok(vec![format!("FAIL no end within {} s", PROGRAM_TIMEOUT.as_secs())]);
+    let Ok(child) = command.spawn() else {
+        return Ok(vec![format!("FAIL {}", not_fetched(library))]);
     };
-    let Ok(output) = output else { return Ok(vec![format!("FAIL {}", not_fetched(library))]) };
+    let ended = tokio::time::timeout(PROGRAM_TIMEOUT, child.wait_with_output()).await;
     let mut lines: Vec<_> =
-        String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect();
+        String::from_utf8_lossy(&std::fs::read(&steps)?).lines().map(str::to_owned).collect();
+    let Some(output) = ended.ok().transpose()? else {
+        lines.push(format!("FAIL no end within {} s", PROGRAM_TIMEOUT.as_secs()));
+        return Ok(lines);
+    };
     if !output.status.success() || lines.is_empty() {
         let message = String::from_utf8_lossy(&output.stderr);
         let last = message.lines().last().unwrap_or_default();
@@ -227,7 +234,7 @@ fn compare(name: &str, etcd: &[String], engram: &[String], outcome: &mut Clients
         if etcd_line == engram_line && engram_line.starts_with("ok ") {
             outcome.passed += 1;
         } else {
-            outcome.failed.push(format!("{name}:\n  etcd:   {etcd_line}\n  engram: {engram_line}"));
+            outcome.failed.push(format!("{name}: etcd: {etcd_line:?}; Engram: {engram_line:?}"));
         }
     }
 }
