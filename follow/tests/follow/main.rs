@@ -1,5 +1,6 @@
 //! Tests a follower with a real state machine, and a mock in place of its source.
 
+mod forwarding;
 mod replays;
 mod seeds;
 mod source;

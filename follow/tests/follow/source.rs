@@ -90,6 +90,8 @@ pub(crate) struct MockSource {
     pub(crate) next_txn_delay: Mutex<Option<Duration>>,
     /// Whether another client sends the next transaction first.
     pub(crate) is_next_txn_overtaken: Mutex<bool>,
+    /// If set, the next call fails with this error.
+    pub(crate) next_error: Mutex<Option<Status>>,
 }
 
 impl MockSource {
@@ -106,6 +108,7 @@ impl MockSource {
             alarms: Mutex::default(),
             next_txn_delay: Mutex::default(),
             is_next_txn_overtaken: Mutex::default(),
+            next_error: Mutex::default(),
         })
     }
 
@@ -143,6 +146,9 @@ impl MockSource {
         if self.conditions.lock()[at] != Condition::Healthy {
             return Status::unavailable("the connection broke").into_http();
         }
+        if let Some(error) = self.next_error.lock().take() {
+            return error.into_http();
+        }
         let reader = self.members[at].reader();
         let header = Some(pb::ResponseHeader {
             cluster_id: CLUSTER_ID,
@@ -160,6 +166,12 @@ impl MockSource {
                     }
                 };
                 respond_with(call, range).await
+            }
+            // A put takes effect, but its response is lost.
+            "KV/Put" => {
+                let apply = |put| self.members[at].apply(Request::Put(put));
+                respond_with(call, |put| apply(put).map_err(|_| Status::internal(""))).await;
+                std::future::pending().await
             }
             "KV/Txn" => respond_with(call, |txn| self.serve_txn(at, txn)).await,
             "Maintenance/HashKV" => {

@@ -22,7 +22,7 @@ pub(crate) struct Standby {
     pub(crate) store: Arc<MemoryStore>,
     /// All problems that the status has shown.
     pub(crate) problems: Arc<Mutex<Vec<String>>>,
-    follower: Follower,
+    pub(crate) follower: Follower,
 }
 
 impl Standby {
@@ -32,7 +32,7 @@ impl Standby {
             cluster_id: 1 << 40,
             has_source: true,
             has_credentials: false,
-            forwards_writes: false,
+            forwards_writes: true,
             compare_interval: Duration::from_secs(600),
             election_timeout: Duration::from_secs(1),
             request_timeout: Duration::from_secs(7),

@@ -237,3 +237,21 @@ async fn reads_do_not_wait_for_a_round_that_a_replaced_leader_never_ends() {
     };
     tokio::try_join!(renew(&cluster, 1), renew(&cluster, 2), query).expect("served");
 }
+
+#[tokio::test(start_paused = true)]
+async fn lease_request_makes_no_attempts_while_there_is_no_leader() {
+    let cluster = PausedCluster::start(3).await;
+    cluster.grant(0, ID, 60).await;
+    cluster.isolate(1);
+    pass_ms(5000).await;
+    let mut client = cluster.lease(1);
+    let request = pb::LeaseTimeToLiveRequest { id: ID, keys: false };
+    let mut call = Box::pin(client.lease_time_to_live(request));
+    let mut polls = 0;
+    let counted = std::future::poll_fn(|context| {
+        polls += 1;
+        call.as_mut().poll(context)
+    });
+    assert_eq!(counted.await.expect_err("cut off").message(), "etcdserver: no leader");
+    assert!(polls < 20, "{polls}");
+}

@@ -215,3 +215,27 @@ async fn block_does_not_reject_an_unlock_that_was_proposed() {
     assert!(!has_key(&cluster, 1));
     unlocked.expect("the key was deleted");
 }
+
+#[tokio::test(start_paused = true)]
+async fn waiter_gets_its_turn_although_a_compaction_has_hidden_the_unlock() {
+    let cluster = PausedCluster::with_flags(&[1000], "--watch-stream-buffer-bytes 1000000").await;
+    let mut locks = LockClient::new(cluster.service(0));
+    cluster.grant(0, 1, 600).await;
+    cluster.grant(0, 2, 600).await;
+    locks.lock(LockRequest { name: "q".into(), lease: 1 }).await.expect("the queue is empty");
+    let mut waiter = Box::pin(locks.lock(LockRequest { name: "q".into(), lease: 2 }));
+    tokio::select! {
+        _ = &mut waiter => panic!("the lock has two holders"),
+        () = pass_ms(200) => {}
+    }
+    // The waiter does not run meanwhile, so its watch falls behind.
+    let value = vec![7; 600_000].into();
+    let put = pb::PutRequest { key: "q/1".into(), value, lease: 1, ..Default::default() };
+    for _ in 0..4 {
+        cluster.kv(0).put(put.clone()).await.expect("written");
+    }
+    delete_key(&cluster, 1).await;
+    let revision = cluster.members[0].reader().revision().0;
+    cluster.kv(0).compact(pb::CompactionRequest { revision, physical: true }).await.expect("done");
+    waiter.await.expect("its turn");
+}

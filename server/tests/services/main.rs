@@ -4,6 +4,7 @@ mod admin;
 mod auth;
 mod auth_advisories;
 mod auth_table;
+mod cancelled_reads;
 mod coordination;
 mod corruption;
 mod full_disks;

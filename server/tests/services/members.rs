@@ -3,8 +3,10 @@
 
 use proto::etcdserverpb as pb;
 use raft::MemoryNetwork;
+use services::etcdserverpb::cluster_client::ClusterClient;
 use tonic::{Code, Status};
 
+use crate::paused::PausedCluster;
 use crate::support::{self, TestMember, eventually, one, peer_url};
 
 /// Flags that let a test change the membership right after the cluster starts.
@@ -229,4 +231,15 @@ async fn a_downgrade_can_be_validated_enabled_and_cancelled() {
     let request = pb::DowngradeRequest { action: 7, version: String::new() };
     let rejected = node.maintenance().downgrade(request).await;
     assert_rejected(rejected, Code::Unknown, "etcdserver: unknown method");
+}
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_change_is_not_repeated_after_a_response_without_an_outcome() {
+    let cluster = PausedCluster::start(3).await;
+    let leader = cluster.freeze(0);
+    leader.response.get_or_init(Default::default);
+    let removal = pb::MemberRemoveRequest { id: cluster.id(2).0 };
+    let result = ClusterClient::new(cluster.service(1)).member_remove(removal).await;
+    assert_eq!(leader.forwarded(), 1);
+    assert_eq!(result.expect_err("unknown").message(), "etcdserver: request timed out");
 }

@@ -1,8 +1,8 @@
 //! A cluster for tests that pause the runtime's clock. Its clients use no sockets, so the order of
 //! events does not depend on the speed of the machine.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use engram_server::clock::{Clock, Moment};
@@ -34,12 +34,17 @@ impl PausedCluster {
 
     /// Starts one member for each election timeout. *Units*: milliseconds.
     pub(crate) async fn with_election_timeouts(timeouts_ms: &[u64]) -> Self {
+        Self::with_flags(timeouts_ms, "").await
+    }
+
+    /// Starts one member with these flags for each election timeout.
+    pub(crate) async fn with_flags(timeouts_ms: &[u64], flags: &str) -> Self {
         let clock = Arc::new(RuntimeClock(Instant::now()));
         let mut cluster =
             Self { network: MemoryNetwork::new(), members: Vec::new(), sync_times: Vec::new() };
         for (at, timeout_ms) in timeouts_ms.iter().enumerate() {
             let disks = MemberDisks::new(Arc::clone(&clock) as _);
-            let flags = format!("--heartbeat-interval 100 --election-timeout {timeout_ms}");
+            let flags = format!("--heartbeat-interval 100 --election-timeout {timeout_ms} {flags}");
             let member = start_on(&cluster.network, timeouts_ms.len(), at, &flags, &disks).await;
             cluster.members.push(member);
             cluster.sync_times.push(disks.sync_takes.clone());
@@ -116,6 +121,8 @@ impl Clock for RuntimeClock {
 #[derive(Default)]
 pub(crate) struct FrozenPeer {
     forwarded: AtomicUsize,
+    /// If set, forwarded requests get this response.
+    pub(crate) response: OnceLock<peer::AskLeaderResponse>,
 }
 
 impl FrozenPeer {
@@ -136,7 +143,10 @@ macro_rules! never_respond {
 impl PeerHandler for FrozenPeer {
     fn ask_leader(&self, _: peer::AskLeaderRequest) -> PeerFuture<'_, peer::AskLeaderResponse> {
         self.forwarded.fetch_add(1, Ordering::Relaxed);
-        Box::pin(std::future::pending())
+        match self.response.get() {
+            Some(response) => Box::pin(std::future::ready(Ok(response.clone()))),
+            None => Box::pin(std::future::pending()),
+        }
     }
 
     never_respond! {

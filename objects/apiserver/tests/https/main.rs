@@ -1,10 +1,10 @@
 //! Tests the HTTPS API with misbehaving clients, against a complete server with in-memory storage.
 
 mod bursts;
+mod faults;
 mod kinds;
 mod lifetime;
 mod lists;
-mod panics;
 mod queries;
 
 use std::net::SocketAddr;

@@ -1,22 +1,28 @@
-//! A panic in a handler fails its own request and no other.
+//! A panic or a failed write affects its own request and no other.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api_storage::storage::{
     CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
     StorageWatch, WatchFrom, WriteOutcome,
 };
+use tokio::sync::Barrier;
 
 use super::*;
 
 type Stored<T> = Result<T, StorageError>;
 
-/// A storage that panics when an object named `faulty` is created.
-#[derive(Default)]
-struct FaultyStorage(MemoryStorage);
+/// A storage that passes the key of each new object to a hook first.
+struct FaultyStorage<F>(MemoryStorage, F);
 
 #[async_trait::async_trait]
-impl Storage for FaultyStorage {
+impl<F, R> Storage for FaultyStorage<F>
+where
+    F: Fn(String) -> R + Send + Sync + 'static,
+    R: Future<Output = Stored<()>> + Send,
+{
     async fn create(&self, key: &str, value: Bytes, ttl: Option<Duration>) -> Stored<WriteOutcome> {
-        assert!(!key.ends_with("/faulty"), "this panic is part of the test");
+        self.1(key.to_owned()).await?;
         self.0.create(key, value, ttl).await
     }
 
@@ -61,7 +67,11 @@ impl Storage for FaultyStorage {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_panic_in_a_handler_returns_500_and_later_requests_succeed() {
-    let server = TestServer::with_storage(Arc::new(FaultyStorage::default()), |_| {}).await;
+    let storage = FaultyStorage(MemoryStorage::default(), |key: String| async move {
+        assert!(!key.ends_with("/faulty"), "this panic is part of the test");
+        Ok(())
+    });
+    let server = TestServer::with_storage(Arc::new(storage), |_| {}).await;
     let create = async |name: &str, bytes: usize| {
         let data = serde_json::json!({"key": "x".repeat(bytes)});
         let object = serde_json::json!({"metadata": {"name": name}, "data": data});
@@ -74,4 +84,31 @@ async fn a_panic_in_a_handler_returns_500_and_later_requests_succeed() {
     }
     assert_eq!((create("small", 1).await, create("large", 1_000_000).await), (201, 201));
     assert_eq!(server.get("/livez").await.code, 200);
+}
+
+#[tokio::test]
+async fn failed_system_object_does_not_cancel_the_creation_of_the_kubernetes_service() {
+    let shared = Arc::new((AtomicUsize::new(0), Barrier::new(2)));
+    let storage = FaultyStorage(MemoryStorage::default(), move |key: String| {
+        let shared = Arc::clone(&shared);
+        async move {
+            let (arrivals, both) = &*shared;
+            let is_service = key.ends_with("services/specs/default/kubernetes");
+            let takes_part = is_service || key.ends_with("/extension-apiserver-authentication");
+            if !takes_part || arrivals.fetch_add(1, Ordering::SeqCst) >= 2 {
+                return Ok(());
+            }
+            // The ConfigMap fails when the Service has its address, but is not written yet.
+            both.wait().await;
+            if !is_service {
+                return Err(StorageError::NoSpace);
+            }
+            for _ in 0..100 {
+                tokio::task::yield_now().await;
+            }
+            Ok(())
+        }
+    });
+    let server = TestServer::with_storage(Arc::new(storage), |_| {}).await;
+    assert_eq!(server.get("/api/v1/namespaces/default/services/kubernetes").await.code, 200);
 }

@@ -1,0 +1,22 @@
+//! Tests the writes that a standby forwards to its source.
+
+use proto::etcdserverpb::PutRequest;
+use proto::log::command::Request;
+use proto::status::EtcdError;
+use tonic::Status;
+
+use crate::source::MockSource;
+use crate::standby::Standby;
+
+#[tokio::test(start_paused = true)]
+async fn write_that_took_effect_does_not_fail_with_the_rejection_of_an_earlier_attempt() {
+    for rejection in [EtcdError::NoLeader, EtcdError::TooManyRequests] {
+        let source = MockSource::new(1);
+        let standby = Standby::seeded(source.dialer(1)).await;
+        *source.next_error.lock() = Some(Status::unavailable(rejection.message()));
+        let put = Request::Put(PutRequest { key: "new".into(), ..Default::default() });
+        let error = standby.follower.forward(&put).await.map(drop).expect_err("no response");
+        assert_eq!(source.members[0].reader().key_count(), 2);
+        assert_eq!(error.etcd_error(), Some(EtcdError::Timeout));
+    }
+}
