@@ -25,7 +25,7 @@ def store(name, **login):
             "namespace": "/clients/",
             "ttl": 30,
             "loop_wait": 10,
-            "retry_timeout": 60,
+            "retry_timeout": 10,
             "etcd3": {"host": ENDPOINT, **login},
         }
     )
@@ -33,7 +33,7 @@ def store(name, **login):
 
 def client_of(**login):
     """The module's client alone: without the thread of a store, which would log in again as well."""
-    config = {"host": sys.argv[1], "port": int(sys.argv[2]), "retry_timeout": 60, **login}
+    config = {"host": sys.argv[1], "port": int(sys.argv[2]), "retry_timeout": 10, **login}
     return etcd3.Etcd3Client(config, DnsCachingResolver())
 
 

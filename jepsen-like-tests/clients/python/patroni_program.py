@@ -24,7 +24,7 @@ def store(name):
             "namespace": "/clients/",
             "ttl": 30,
             "loop_wait": 10,
-            "retry_timeout": 60,
+            "retry_timeout": 10,
             "etcd3": {"host": ENDPOINT},
         }
     )

@@ -68,7 +68,9 @@ pub fn serve_remote_console(
             let service = service_fn(move |request: Request<_>| {
                 Arc::clone(&console).handle(request.map(Body::new)).map(Ok::<_, Infallible>)
             });
+            // hyper would close a connection without notice after a body that was not read.
             let connection = http1::Builder::new()
+                .keep_alive(false)
                 .timer(TokioTimer::new())
                 .serve_connection(TokioIo::new(socket), service);
             tokio::spawn(connection.map(|_| drop(permit)));

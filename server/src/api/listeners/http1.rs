@@ -11,19 +11,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::body::Body;
 
 use super::protocol::PeekedConnection;
+use super::unread_body;
 use crate::limits::{HEADER_BYTES_MAX, HTTP1_HEADER_LINES_MAX, HTTP1_HEADER_TIMEOUT};
 
 /// Serves the connection until it closes or is upgraded. Stops reading when `drain` resolves.
 pub(super) async fn serve<I, F, B>(
     connection: PeekedConnection<I>,
-    handler: impl Fn(http::Request<Incoming>) -> F,
+    handler: impl Fn(http::Request<Body>) -> F,
     drain: impl Future<Output = ()>,
 ) -> Result<(), hyper::Error>
 where
@@ -31,12 +32,13 @@ where
     F: Future<Output = Result<http::Response<B>, Infallible>>,
     B: http_body::Body<Error: std::error::Error + Send + Sync> + 'static,
 {
+    let service = service_fn(|request| unread_body::handle(request, &handler));
     let serving = Builder::new()
         .timer(HeaderTimer(connection.read_flag()))
         .header_read_timeout(HTTP1_HEADER_TIMEOUT)
         .max_headers(HTTP1_HEADER_LINES_MAX)
         .max_buf_size(HEADER_BYTES_MAX as usize)
-        .serve_connection(TokioIo::new(connection), service_fn(handler))
+        .serve_connection(TokioIo::new(connection), service)
         .with_upgrades();
     let mut serving = pin!(serving);
     tokio::select! {
@@ -89,20 +91,60 @@ impl hyper::rt::Sleep for HeaderTimeout {}
 mod tests {
     use std::future::{pending, ready};
 
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
     use tokio::time::{Instant, timeout};
 
     use super::*;
     use crate::api::listeners::protocol;
 
-    #[tokio::test(start_paused = true)]
-    async fn idle_http1_connection_stays_open_but_an_unfinished_header_times_out() {
-        let (mut client, socket) = duplex(4096);
+    /// Connects to a server whose handler ignores its request.
+    fn connect() -> DuplexStream {
+        let (client, socket) = duplex(4096);
         tokio::spawn(async {
             let (connection, _) = protocol::detect(socket).await.expect("a request");
             let handler = |_| ready(Ok(http::Response::new(String::new())));
             drop(serve(connection, handler, pending()).await);
         });
+        client
+    }
+
+    /// Sends a request whose body follows 10 ms after its header, and returns the response.
+    async fn send_late_body(client: &mut DuplexStream, header: &str, body: &str) -> String {
+        let head = format!("GET / HTTP/1.1\r\nHost: a\r\n{header}\r\n\r\n");
+        client.write_all(head.as_bytes()).await.expect("open");
+        timeout(Duration::from_millis(10), pending::<()>()).await.expect_err("it only waits");
+        client.write_all(body.as_bytes()).await.expect("open");
+        let mut response = Vec::with_capacity(4096);
+        client.read_buf(&mut response).await.expect("open");
+        String::from_utf8(response).expect("text")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_stays_open_after_a_late_body_that_the_handler_ignores() {
+        let mut client = connect();
+        for (header, body) in [
+            ("Content-Length: 2", "{}"),
+            ("Transfer-Encoding: chunked", "2\r\n{}\r\n0\r\n\r\n"),
+            ("Transfer-Encoding: chunked", "2\r\n{}\r\n0\r\nLast: 1\r\n\r\n"),
+            ("Content-Length: 0", ""),
+        ] {
+            let response = send_late_body(&mut client, header, body).await;
+            assert!(response.starts_with("HTTP/1.1 200") && !response.contains("close"));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn response_announces_the_close_if_the_body_is_missing_or_too_large() {
+        for length in ["2", "300000", "2\r\nExpect: 100-continue"] {
+            let header = format!("Content-Length: {length}");
+            let response = send_late_body(&mut connect(), &header, "").await;
+            assert!(response.contains("connection: close"), "{length}: {response}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_http1_connection_stays_open_but_an_unfinished_header_times_out() {
+        let mut client = connect();
         let mut response = [0; 4096];
         for _ in 0..3 {
             client.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("open");

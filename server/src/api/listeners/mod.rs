@@ -16,6 +16,7 @@ mod pings;
 mod protocol;
 mod serve;
 mod threads;
+mod unread_body;
 
 pub use accept::incoming_peers;
 pub use connection::Connection;

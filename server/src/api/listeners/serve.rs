@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use hyper::body::Incoming;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
 use tonic::body::Body;
@@ -180,8 +179,8 @@ async fn serve_connection(
     // The futures are boxed, so that a connection pays only for its own protocol.
     match protocol {
         Protocol::Http1 => {
-            let handler = |request: http::Request<Incoming>| {
-                let (response, running) = handler(request.map(Body::new));
+            let handler = |request: http::Request<Body>| {
+                let (response, running) = handler(request);
                 response.inspect(|_| drop(running))
             };
             Box::pin(http1::serve(connection, handler, drain)).await.map_err(io::Error::other)
