@@ -45,11 +45,18 @@ async fn snapshot_over_a_slow_link_resumes_after_a_disconnect() {
         members.push(start(number, &cluster, listener, &disk()).await);
     }
     let (leading, _) = members[leader(&members).await].clone();
+    // The leader restarts a member's replication when it records the member's data mark. That would
+    // interrupt the snapshot a second time.
+    let founded = leading.membership_index();
+    let (late, reader) = start(2, &cluster, behind, &disk()).await;
+    eventually("the data marks", || (late.membership_index() > founded).then_some(())).await;
+    line.cut();
+    let needed = leading.last_log_id().index + 1;
     for number in 0..6 {
         let value = noise(LARGE, number);
         leading.propose(put(&format!("large{number}"), value)).await.expect("accepted");
     }
-    eventually("log purge", || (leading.metrics().cut_index > 3).then_some(())).await;
+    eventually("log purge", || (leading.metrics().cut_index > needed + 1).then_some(())).await;
 
     // Keep writing, so that every new checkpoint would differ from the previous one.
     let writer = leading.clone();
@@ -60,12 +67,13 @@ async fn snapshot_over_a_slow_link_resumes_after_a_disconnect() {
             ticks.tick().await;
         }
     });
-    let (late, reader) = start(2, &cluster, behind, &disk()).await;
+    line.restore();
     eventually("half of the snapshot", || {
         (line.forwarded_bytes() > 3 * LARGE as u64).then_some(())
     })
     .await;
     line.cut();
+    line.restore();
     eventually("a snapshot", || (reader.revision().0 > 6).then_some(())).await;
     writes.abort();
     let revision = members[0].1.revision();

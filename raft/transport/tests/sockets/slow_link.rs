@@ -13,18 +13,21 @@ use tokio::sync::{mpsc, watch};
 /// A bandwidth-limiting TCP proxy in front of a member. Dropping it closes the proxied connections.
 pub(crate) struct PeerProxy {
     forwarded_bytes: Arc<AtomicU64>,
-    cuts: watch::Sender<u64>,
+    /// Whether new connections are rejected. Each update closes the current connections.
+    is_down: watch::Sender<bool>,
 }
 
 impl PeerProxy {
     /// Starts forwarding connections from `listener` to `to`, limited to `bytes_per_s`.
     pub(crate) fn open(listener: TcpListener, to: SocketAddr, bytes_per_s: u64) -> Self {
-        let line = Self { forwarded_bytes: Arc::default(), cuts: watch::Sender::new(0) };
-        let (forwarded_bytes, cuts) = (Arc::clone(&line.forwarded_bytes), line.cuts.subscribe());
+        let line = Self { forwarded_bytes: Arc::default(), is_down: watch::Sender::new(false) };
+        let (forwarded_bytes, cuts) = (Arc::clone(&line.forwarded_bytes), line.is_down.subscribe());
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
                 let (forwarded_bytes, mut cuts) = (Arc::clone(&forwarded_bytes), cuts.clone());
-                cuts.mark_unchanged();
+                if *cuts.borrow_and_update() {
+                    continue;
+                }
                 tokio::spawn(async move {
                     let Ok(far) = TcpStream::connect(to).await else { return };
                     let back = AtomicU64::new(0);
@@ -41,9 +44,14 @@ impl PeerProxy {
         line
     }
 
-    /// Closes all current connections. New connections are still forwarded.
+    /// Closes all current connections, and rejects new ones.
     pub(crate) fn cut(&self) {
-        self.cuts.send_modify(|cuts| *cuts += 1);
+        self.is_down.send_replace(true);
+    }
+
+    /// Forwards new connections again.
+    pub(crate) fn restore(&self) {
+        self.is_down.send_replace(false);
     }
 
     /// Returns the number of bytes forwarded to the member.
