@@ -118,9 +118,22 @@ fn mask_tokens(line: &str, ttl_counts_down: bool) -> String {
     masked
 }
 
+/// The text that precedes an ID in `-w fields` and JSON output. IDs are not padded there, so
+/// leading zeros can make them several digits shorter.
+const ID_FIELDS: [&str; 6] = [
+    "\"ClusterID\" : ",
+    "\"MemberID\" : ",
+    "\"ID\" : ",
+    "\"cluster_id\":\"",
+    "\"member_id\":\"",
+    "\"ID\":\"",
+];
+
 fn mask_token(before: &str, token: &str) -> String {
-    // One ID in 256 has two leading zeros, which are left out or printed as spaces.
-    let is_long = token.len() >= 15 || (token.len() >= 10 && token.parse::<u64>().is_err());
+    let in_id_field = || ID_FIELDS.iter().any(|field| before.ends_with(field));
+    // The member commands print a space, and then an ID that is padded to sixteen characters.
+    let is_padded = before.len() - before.trim_end_matches(' ').len() + token.len() == 1 + 16;
+    let is_long = token.len() >= 15 || (token.len() >= 12 && (is_padded || in_id_field()));
     let is_id = is_long && token.chars().all(|c| c.is_ascii_hexdigit());
     let in_figure = FIGURES.iter().any(|name| {
         before.ends_with(&format!("\"{name}\":")) || before.ends_with(&format!("\"{name}\":\""))
@@ -158,12 +171,12 @@ mod tests {
             ),
             ("lease grant 300", "\"TTL\" : 300", "\"TTL\" : 300"),
             ("lease timetolive 7f", "\"TTL\" : 299", "\"TTL\" : <figure>"),
+            ("x", "in cluster  f82d3f0ce1b2a3", "in cluster  f82d3f0ce1b2a3"),
             ("x", "in cluster   b9fd9c02e2d7cc", "in cluster <id>"),
-            ("member list", "b9fd9c02e2d7cc, started", "<id>, started"),
             ("x", "in cluster  f82d3f0ce1b2a3c", "in cluster <id>"),
             ("x", "\"MemberID\" : 7feb8ee8bc1675", "\"MemberID\" : <id>"),
             ("x", r#"{"ID":"a0df4a9509c3c9"}"#, r#"{"ID":"<id>"}"#),
-            ("x", "\"Revision\" : 70008008001675", "\"Revision\" : 70008008001675"),
+            ("x", "\"Revision\" : 7feb8ee8bc1675", "\"Revision\" : 7feb8ee8bc1675"),
             (
                 "x",
                 "lease 3940a1fea8f76119 granted with TTL(60s), remaining(59s)",

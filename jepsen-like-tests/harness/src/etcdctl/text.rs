@@ -104,7 +104,7 @@ fn mask_word(word: &str) -> String {
     let unit = &bare[number.len()..];
     let is_number = number.parse::<f64>().is_ok();
     if let Some((name, lease)) = bare.rsplit_once('/')
-        && lease.len() >= 10
+        && lease.len() >= 14
         && lease.bytes().all(|digit| digit.is_ascii_hexdigit())
     {
         return word.replace(bare, &format!("{name}/<lease>"));
