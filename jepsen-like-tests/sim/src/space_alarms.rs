@@ -19,7 +19,7 @@ use crate::operator_client::{OperatorClient, OperatorTask, Pause, RETRY_INTERVAL
 use crate::plan::SimPlan;
 
 /// The free space of three disks: a nearly full disk, a disk with only the reserve left, and a disk
-/// whose reserve is used up.
+/// that has exhausted its reserve.
 const LOW_BUDGETS: [DiskBudget; 3] = [
     DiskBudget { growth_bytes: 0, follow_bytes: 2_000, reserve_bytes: 16 << 20 },
     DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 16 << 20 },

@@ -1,7 +1,7 @@
 //! Stops a member once its cluster reaches it and knows it with another data directory.
 //!
 //! The others reject such a member anyway. But a wiped founder may have founded an empty cluster
-//! with the same IDs, and would serve it to the clients of the real one.
+//! with the same IDs, and would serve its empty state to the original cluster's clients.
 //!
 //! Invariant: a member that holds keys stops only for a leader that a quorum has confirmed, so a
 //! member that is left over from before a restore cannot stop the restored cluster. Must not know:

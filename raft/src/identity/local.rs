@@ -99,7 +99,7 @@ pub(crate) fn check_not_superseded(files: &dyn LogFiles) -> Result<(), StartErro
 /// Returns the mark that the membership records for a member.
 pub(crate) type RecordedMarks = Box<dyn Fn(MemberId) -> Option<DataMark> + Send + Sync>;
 
-/// What the data directories in a `Hello` response show about the responder.
+/// The result of checking the data directories in a `Hello` response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recognition {
     /// It belongs to another cluster, or is known with another directory.

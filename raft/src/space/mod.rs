@@ -24,7 +24,7 @@ use crate::apply::ApplyCounters;
 use crate::types::CoreMetrics;
 use rules::{DiskBudget, UNLIMITED};
 
-/// What a member knows about its own disk space and that of the cluster.
+/// The latest disk budgets of this member and of the cluster.
 pub(crate) struct SpaceLedger {
     counters: Arc<ApplyCounters>,
     state: Mutex<LedgerState>,

@@ -55,7 +55,7 @@ impl Consensus {
             // An upgrade can take days, so the next survey is not urgent.
             return tokio::time::sleep(core.config.timing.election()).await;
         }
-        // The lock and the fence keep the survey valid: nobody adds a member in the meantime.
+        // The lock and the fence prevent membership changes, so the survey stays valid.
         let _no_change = core.changing.lock().await;
         if self.membership_index() != since {
             return;
