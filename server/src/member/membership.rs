@@ -198,7 +198,9 @@ async fn apply_on_leader(
             let response = pb::MemberPromoteResponse { header: None, members };
             Ok((log_id, LeaderResponse::MemberPromote(response)))
         }
-        LeaderRequest::LeaseKeepAlive(_) | LeaderRequest::LeaseTimeToLive(_) => {
+        LeaderRequest::LeaseKeepAlive(_)
+        | LeaderRequest::RenewLeases(_)
+        | LeaderRequest::LeaseTimeToLive(_) => {
             unreachable!("lease requests are handled by the lease module")
         }
     }

@@ -49,7 +49,9 @@ pub(crate) fn membership(request: &LeaderRequest) -> Value {
         LeaderRequest::MemberRemove(it) => on_member("member-remove", it.id),
         LeaderRequest::MemberUpdate(it) => on_member("member-update", it.id),
         LeaderRequest::MemberPromote(it) => on_member("member-promote", it.id),
-        LeaderRequest::LeaseKeepAlive(_) | LeaderRequest::LeaseTimeToLive(_) => Value::Null,
+        LeaderRequest::LeaseKeepAlive(_)
+        | LeaderRequest::RenewLeases(_)
+        | LeaderRequest::LeaseTimeToLive(_) => Value::Null,
     }
 }
 
