@@ -24,6 +24,9 @@ pub const LEASE_REVOKES_IN_FLIGHT_MAX: usize = 4096;
 pub const LEASE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 /// The maximum number of lease checkpoints in one command. *Source*: etcd.
 pub const LEASE_CHECKPOINTS_PER_COMMAND_MAX: usize = 1000;
+/// The maximum number of renewals of one stream that share a call to the leader, and its check of
+/// the leadership.
+pub const LEASE_RENEWAL_BATCH_MAX: usize = 64;
 /// How long a stopping leader may take to checkpoint the remaining TTLs of all leases.
 pub const LEASE_HANDOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The least time that a new leader adds to every lease, and the longest time for which a leader

@@ -148,6 +148,26 @@ async fn lease_calls_require_permission_on_the_attached_keys() {
     }
 }
 
+#[tokio::test]
+async fn renewal_without_permission_is_rejected_in_the_middle_of_a_batch() {
+    let (node, root, ann) = member_with_auth().await;
+    for (id, key) in [(1, "b"), (2, "secret")] {
+        let grant = pb::LeaseGrantRequest { ttl: 100, id };
+        node.lease().lease_grant(root.request(grant)).await.expect("granted");
+        let leased = pb::PutRequest { lease: id, ..put(key) };
+        node.kv().put(root.request(leased)).await.expect("attached");
+    }
+    let has_batches =
+        || async { (node.member.reader().state_machine_version() >= 4).then_some(()) };
+    eventually("the member accepts batches", has_batches).await;
+    let requests = tokio_stream::iter([1, 1, 2, 1].map(|id| pb::LeaseKeepAliveRequest { id }));
+    let opened = node.lease().lease_keep_alive(ann.request(requests)).await;
+    let mut responses = opened.expect("opened").into_inner();
+    for expected in ["ok", "ok", DENIED] {
+        assert_eq!(result(responses.message().await), expected);
+    }
+}
+
 struct Watch {
     _requests: mpsc::Sender<pb::WatchRequest>,
     responses: Streaming<pb::WatchResponse>,

@@ -1,5 +1,7 @@
 //! Leases while disks are slow, leaders are replaced, and callers go away.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
@@ -7,7 +9,9 @@ use proto::log::command::Request;
 use proto::log::{Command, StateMachineVersion};
 use store::limits::LEASE_FENCE_VERSION;
 use store::{LeaseId, LeaseInfo};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
+use tokio_stream::StreamExt as _;
 
 use crate::paused::{PausedCluster, pass_ms};
 
@@ -24,6 +28,14 @@ async fn renew_often(cluster: &PausedCluster, id: i64, count: usize) {
     let requests = tokio_stream::iter(vec![pb::LeaseKeepAliveRequest { id }; count]);
     let mut responses = cluster.lease(1).lease_keep_alive(requests).await.expect("opened");
     responses.get_mut().message().await.expect("renewed");
+}
+
+/// Sends renewals together on one stream, and returns the ID and the TTL of each response.
+async fn renew_together(cluster: &PausedCluster, at: usize, ids: &[i64]) -> Vec<(i64, i64)> {
+    let requests = Vec::from_iter(ids.iter().map(|&id| pb::LeaseKeepAliveRequest { id }));
+    let opened = cluster.lease(at).lease_keep_alive(tokio_stream::iter(requests)).await;
+    let responses = opened.expect("opened").into_inner().map(|it| it.expect("renewed"));
+    responses.map(|response| (response.id, response.ttl)).collect().await
 }
 
 fn stored(cluster: &PausedCluster, at: usize) -> Option<LeaseInfo> {
@@ -70,7 +82,9 @@ async fn timely_renewals_of_many_leases_on_one_stream_share_a_slow_commit() {
     futures::future::join_all((1..=LEASES).map(|id| cluster.grant(0, id, 12))).await;
     pass_ms(10_000).await;
     cluster.set_sync_ms(1000);
+    // The pauses keep the renewals from forming batches.
     let requests = tokio_stream::iter((1..=LEASES).map(|id| pb::LeaseKeepAliveRequest { id }));
+    let requests = requests.throttle(Duration::from_millis(1));
     let mut responses =
         cluster.lease(1).lease_keep_alive(requests).await.expect("opened").into_inner();
     for id in 1..=LEASES {
@@ -96,7 +110,7 @@ async fn renewal_does_not_shorten_the_extension_of_a_new_leader() {
 async fn stream_that_is_not_read_delays_no_renewal_of_another_client() {
     let cluster = PausedCluster::start(3).await;
     cluster.grant(0, ID, 5).await;
-    let requests = tokio_stream::iter(vec![pb::LeaseKeepAliveRequest { id: ID }; 500]);
+    let requests = tokio_stream::iter(vec![pb::LeaseKeepAliveRequest { id: ID }; 32 * 64]);
     let mut unread = cluster.lease(0).lease_keep_alive(requests).await.expect("opened");
     unread.get_mut().message().await.expect("renewed");
     assert_eq!(renew(&cluster, 1).await.expect("renewed"), 5);
@@ -106,9 +120,83 @@ async fn stream_that_is_not_read_delays_no_renewal_of_another_client() {
 async fn follower_holds_back_a_burst_of_renewals_from_a_busy_leader() {
     let cluster = PausedCluster::start(3).await;
     let leader = cluster.freeze(0);
-    let burst = futures::future::join_all((0..3).map(|_| renew_often(&cluster, ID, 150)));
+    let burst = futures::future::join_all((0..300).map(|_| renew_often(&cluster, ID, 1)));
     timeout(Duration::from_millis(500), burst).await.expect_err("no response");
     assert_eq!(leader.forwarded(), 256);
+}
+
+#[tokio::test(start_paused = true)]
+async fn follower_holds_back_a_burst_of_batches_from_a_busy_leader() {
+    let cluster = PausedCluster::start(3).await;
+    let leader = cluster.freeze(0);
+    let burst = renew_often(&cluster, ID, 300 * 64);
+    timeout(Duration::from_millis(500), burst).await.expect_err("no response");
+    assert_eq!(leader.forwarded(), 64);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_that_arrive_together_share_a_call_to_the_leader() {
+    let cluster = PausedCluster::start(3).await;
+    let leader = cluster.freeze(0);
+    let burst = renew_often(&cluster, ID, 128);
+    timeout(Duration::from_millis(500), burst).await.expect_err("no response");
+    assert_eq!(leader.forwarded(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_are_forwarded_singly_while_a_member_may_run_an_earlier_release() {
+    let cluster = PausedCluster::before_an_upgrade().await;
+    let leader = cluster.freeze(0);
+    let burst = renew_often(&cluster, ID, 128);
+    timeout(Duration::from_millis(500), burst).await.expect_err("no response");
+    assert_eq!(leader.forwarded(), 128);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_renewal_of_a_batch_gets_the_result_for_its_own_lease() {
+    for at in [0, 1] {
+        let cluster = PausedCluster::start(3).await;
+        let (checkpointed, also_checkpointed, expired, fresh, missing) = (1, 2, 3, 4, 9);
+        cluster.grant(0, checkpointed, 12).await;
+        cluster.grant(0, also_checkpointed, 13).await;
+        pass_ms(7000).await;
+        cluster.grant(0, expired, 2).await;
+        cluster.grant(0, fresh, 30).await;
+        // The revocation of the expired lease is not committed when the batch arrives.
+        cluster.set_sync_ms(400);
+        pass_ms(2100).await;
+        let leases = || cluster.members[0].reader().leases();
+        let remaining = || Vec::from_iter(leases().iter().map(|it| it.remaining_ttl_s > 0));
+        assert_eq!(remaining(), [true, true, false, false]);
+        let ids = [fresh, checkpointed, missing, expired, also_checkpointed, checkpointed];
+        let expected = Vec::from_iter(ids.into_iter().zip([30, 12, 0, 0, 13, 12]));
+        assert_eq!(renew_together(&cluster, at, &ids).await, expected);
+        assert_eq!(remaining(), [false; 3]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_of_many_streams_do_not_hold_back_the_heartbeats_of_the_leader() {
+    const STREAMS: usize = 2000;
+    let cluster = PausedCluster::start(3).await;
+    cluster.grant(0, ID, 60).await;
+    let (client, renewed) = (cluster.lease(0), Arc::new(AtomicUsize::new(0)));
+    let renewals = JoinSet::from_iter((0..STREAMS).map(|_| {
+        let (mut client, renewed) = (client.clone(), Arc::clone(&renewed));
+        async move {
+            let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id: ID });
+            let mut responses = client.lease_keep_alive(requests).await.expect("opened");
+            responses.get_mut().message().await.expect("renewed");
+            renewed.fetch_add(1, Ordering::Relaxed);
+        }
+    }));
+    while renewed.load(Ordering::Relaxed) == 0 {
+        tokio::task::yield_now().await;
+    }
+    assert!(cluster.members[0].consensus().probe_leader().await);
+    let renewed_before = renewed.load(Ordering::Relaxed);
+    renewals.join_all().await;
+    assert!(renewed_before < STREAMS / 4, "{renewed_before}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,7 +212,7 @@ async fn renewal_waits_neither_for_the_burst_of_another_stream_nor_for_its_slow_
         // The burst needs four turns of 20 ms.
         timeout(Duration::from_millis(40), renew(&cluster, 1)).await.expect("in the second turn")
     };
-    let ((), renewed) = tokio::join!(renew_often(&cluster, CHECKPOINTED, 1024), other);
+    let ((), renewed) = tokio::join!(renew_often(&cluster, CHECKPOINTED, 16 * 1024), other);
     assert_eq!(renewed.expect("renewed"), 5);
 }
 

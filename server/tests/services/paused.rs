@@ -39,13 +39,23 @@ impl PausedCluster {
 
     /// Starts one member with these flags for each election timeout.
     pub(crate) async fn with_flags(timeouts_ms: &[u64], flags: &str) -> Self {
+        Self::start_some(timeouts_ms.len(), timeouts_ms, flags).await
+    }
+
+    /// Starts two of three members. The third might run an earlier release, so the cluster keeps
+    /// its first state machine version.
+    pub(crate) async fn before_an_upgrade() -> Self {
+        Self::start_some(3, &[1000; 2], "").await
+    }
+
+    async fn start_some(size: usize, timeouts_ms: &[u64], flags: &str) -> Self {
         let clock = Arc::new(RuntimeClock(Instant::now()));
         let mut cluster =
             Self { network: MemoryNetwork::new(), members: Vec::new(), sync_times: Vec::new() };
         for (at, timeout_ms) in timeouts_ms.iter().enumerate() {
             let disks = MemberDisks::new(Arc::clone(&clock) as _);
             let flags = format!("--heartbeat-interval 100 --election-timeout {timeout_ms} {flags}");
-            let member = start_on(&cluster.network, timeouts_ms.len(), at, &flags, &disks).await;
+            let member = start_on(&cluster.network, size, at, &flags, &disks).await;
             cluster.members.push(member);
             cluster.sync_times.push(disks.sync_takes.clone());
         }

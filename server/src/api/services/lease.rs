@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt as _};
 use proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
 };
 use proto::log::command;
 use proto::status::EtcdError;
@@ -21,9 +21,11 @@ use tonic::{Request, Response, Status, Streaming};
 use super::kv::mismatched_response;
 use super::status::status;
 use super::stream_end::StreamEnd;
+use crate::limits::LEASE_RENEWAL_BATCH_MAX;
 use crate::member::Member;
 use crate::member::auth::Caller;
-use crate::member::lease::ForwardQueue;
+use crate::member::error::ServeError;
+use crate::member::lease::{ForwardQueue, renewal_batch_max};
 
 /// The Lease service of one member.
 pub(crate) struct LeaseService(pub(crate) Arc<Member>);
@@ -77,15 +79,16 @@ impl Lease for LeaseService {
         let (member, caller) = (Arc::clone(&self.0), Caller::from_request(&request));
         let end = StreamEnd::new(&self.0, request.metadata());
         let queue = Arc::new(ForwardQueue::default());
-        let responses = request.into_inner().map(move |request| {
+        let batches = batch_requests(Arc::clone(&member), request.into_inner());
+        let renewals = batches.map(move |requests| {
             let queue = Arc::clone(&queue);
             let (member, caller) = (Arc::clone(&member), caller.clone());
             run_on_own_task(Box::pin(
-                async move { renew(&member, &caller, &queue, request?.id).await },
+                async move { renew(&member, &caller, &queue, requests).await },
             ))
         });
-        let stream =
-            OpenKeepAlive { end, responses: responses.buffered(CONCURRENT_RENEWALS_MAX).boxed() };
+        let responses = renewals.buffered(CONCURRENT_BATCHES_MAX).flat_map(RenewedBatch::responses);
+        let stream = OpenKeepAlive { end, responses: responses.boxed() };
         Ok(Response::new(Box::pin(futures::stream::unfold(Some(stream), OpenKeepAlive::step))))
     }
 
@@ -131,42 +134,110 @@ impl Lease for LeaseService {
     }
 }
 
-/// The number of keep-alive requests of one stream that are handled concurrently. A client renews
-/// all its leases on one stream, so the renewals share one quorum round trip, however long it
-/// takes. A further renewal extends its lease only once an earlier renewal is acknowledged.
-const CONCURRENT_RENEWALS_MAX: usize = 1024;
+/// The number of batches of one stream that are handled concurrently. A client renews all its
+/// leases on one stream, so the renewals share one quorum round trip, however long it takes. A
+/// further batch extends its leases only once an earlier batch is acknowledged.
+const CONCURRENT_BATCHES_MAX: usize = 1024;
 
-/// Runs a renewal until it ends or is dropped. A stream is not polled while its client does not
-/// read, and its renewals would keep their turn at the locks that all clients share.
-async fn run_on_own_task(
-    renewal: impl Future<Output = Result<LeaseKeepAliveResponse, Status>> + Send + 'static,
-) -> Result<LeaseKeepAliveResponse, Status> {
-    let ended = JoinSet::from_iter([renewal]).join_next().await;
-    ended.and_then(Result::ok).unwrap_or_else(|| Err(status(EtcdError::Stopped)))
+/// Groups the requests that have already arrived. No request waits for another, so batches grow
+/// with the load, and a renewal gets cheaper when the processor is short.
+fn batch_requests(
+    member: Arc<Member>,
+    requests: Streaming<LeaseKeepAliveRequest>,
+) -> impl Stream<Item = Vec<Result<LeaseKeepAliveRequest, Status>>> {
+    requests
+        .ready_chunks(LEASE_RENEWAL_BATCH_MAX)
+        .flat_map(move |arrived| futures::stream::iter(arrived).chunks(renewal_batch_max(&member)))
 }
 
+/// The responses to a batch of keep-alive requests.
+#[derive(Default)]
+struct RenewedBatch {
+    header: Option<ResponseHeader>,
+    ids: Vec<i64>,
+    /// The TTL for each of `ids`, or none if the renewals failed.
+    ttls: Vec<i64>,
+    /// The error that follows the responses.
+    error: Option<Status>,
+}
+
+impl RenewedBatch {
+    fn responses(self) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Status>> {
+        let Self { header, ids, ttls, error } = self;
+        let renewed = ids.into_iter().zip(ttls);
+        let renewed = renewed.map(move |(id, ttl)| Ok(LeaseKeepAliveResponse { header, id, ttl }));
+        futures::stream::iter(renewed.chain(error.map(Err)))
+    }
+}
+
+/// Runs a batch of renewals until it ends or is dropped. A stream is not polled while its client
+/// does not read, and its renewals would keep their turn at the locks that all clients share.
+async fn run_on_own_task(
+    renewal: impl Future<Output = RenewedBatch> + Send + 'static,
+) -> RenewedBatch {
+    let ended = JoinSet::from_iter([renewal]).join_next().await;
+    let stopped = || RenewedBatch { error: Some(status(EtcdError::Stopped)), ..Default::default() };
+    ended.and_then(Result::ok).unwrap_or_else(stopped)
+}
+
+/// Renews the leases of a batch, up to the first request that is invalid or not permitted.
 async fn renew(
     member: &Member,
     caller: &Caller,
     queue: &ForwardQueue,
-    id: i64,
-) -> Result<LeaseKeepAliveResponse, Status> {
+    requests: Vec<Result<LeaseKeepAliveRequest, Status>>,
+) -> RenewedBatch {
     // Order: the header is filled before the renewal, so that its revision is never above a
     // revision at which the lease was already gone.
-    let header = Some(member.header());
+    let mut batch = RenewedBatch { header: Some(member.header()), ..Default::default() };
+    for request in requests {
+        match authorize_renewal(member, caller, request).await {
+            Ok(id) => batch.ids.push(id),
+            Err(rejection) => {
+                batch.error = Some(rejection);
+                break;
+            }
+        }
+    }
+    match renew_authorized(member, queue, &batch.ids).await {
+        Ok(ttls) => batch.ttls = ttls,
+        Err(error) => batch.error = Some(error.into()),
+    }
+    batch
+}
+
+/// Returns the ID of the request's lease if the caller may renew it.
+async fn authorize_renewal(
+    member: &Member,
+    caller: &Caller,
+    request: Result<LeaseKeepAliveRequest, Status>,
+) -> Result<i64, Status> {
+    let id = request?.id;
     if member.reader().auth_enabled() {
         member.check_can_authorize()?;
     }
     member.authorize(caller, Call::LeaseKeepAlive(LeaseId(id))).await?;
-    let locally = || async {
-        let ttl = member.leases().keep_alive(member, queue, LeaseId(id)).await?;
-        Ok(LeaseKeepAliveResponse { header: None, id, ttl })
-    };
-    let ttl = member
-        .call_leases("Lease/LeaseKeepAlive", LeaseKeepAliveRequest { id }, locally)
-        .await?
-        .ttl;
-    Ok(LeaseKeepAliveResponse { header, id, ttl })
+    Ok(id)
+}
+
+async fn renew_authorized(
+    member: &Member,
+    queue: &ForwardQueue,
+    ids: &[i64],
+) -> Result<Vec<i64>, ServeError> {
+    if ids.len() > 1 && !member.follower.is_active() {
+        return member.leases().keep_alive(member, queue, ids).await;
+    }
+    let mut ttls = Vec::new();
+    for &id in ids {
+        let locally = || async {
+            let ttl = member.leases().keep_alive(member, queue, &[id]).await?[0];
+            Ok(LeaseKeepAliveResponse { header: None, id, ttl })
+        };
+        let request = LeaseKeepAliveRequest { id };
+        ttls.push(member.call_leases("Lease/LeaseKeepAlive", request, locally).await?.ttl);
+    }
+    Ok(ttls)
 }
 
 /// An open keep-alive stream. Responses are sent in request order, and the first error ends the

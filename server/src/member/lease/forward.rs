@@ -14,6 +14,8 @@ use crate::member::Member;
 
 /// The maximum number of a follower's requests that may still need the leader's processor.
 pub(super) const TURNS_MAX: usize = 256;
+/// The number of batched renewals that cost the leader about as much as a request of its own.
+const RENEWALS_PER_TURN: usize = 16;
 /// The time without a response after which a follower checks whether the leader is busy.
 const PROBE_DELAY: Duration = Duration::from_millis(20);
 
@@ -27,9 +29,13 @@ impl ForwardQueue {
         if member.leadership().is_leader {
             return None;
         }
+        let turns = match &request {
+            Request::RenewLeases(batch) => batch.ids.len().div_ceil(RENEWALS_PER_TURN),
+            _ => 1,
+        };
         let turn = {
             let _first = self.0.lock().await;
-            member.leases().forwarding_turns.acquire().await
+            member.leases().forwarding_turns.acquire_many(turns as u32).await
         };
         let end_turn_early = async {
             wait_for_heartbeats(member).await;

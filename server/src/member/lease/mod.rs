@@ -25,10 +25,10 @@ use crate::clock::{Clock, Moment};
 use deadlines::Deadlines;
 pub(crate) use forward::ForwardQueue;
 pub(crate) use keeper::run_expiry;
-pub(crate) use renew::LeaderCallHandler;
+pub(crate) use renew::{LeaderCallHandler, renewal_batch_max};
 
-/// The maximum number of renewals that query the Raft core at a time. The core handles queries
-/// before acknowledgements, so thousands of them would cost it the leadership.
+/// The maximum number of batches of renewals that query the Raft core at a time. The core handles
+/// queries before acknowledgements, so thousands of them would cost it the leadership.
 const LEADERSHIP_CHECKS_MAX: usize = 16;
 
 /// This member's state for expiring leases.

@@ -15,19 +15,25 @@ use proto::log::command;
 use proto::peer::ask_leader_request::Request as LeaderRequest;
 use proto::peer::ask_leader_response::Response as LeaderResponse;
 use proto::peer::refusal::Reason;
-use proto::peer::{AskLeaderRequest, AskLeaderResponse, Inquiry, Refusal, Report};
+use proto::peer::{
+    AskLeaderRequest, AskLeaderResponse, Inquiry, Refusal, RenewLeasesRequest, RenewLeasesResponse,
+    Report,
+};
 use proto::status::EtcdError;
 use store::LeaseId;
 
 use super::deadlines::Renewal;
 use super::{ForwardQueue, LeaseExpiry};
 use crate::clock::Moment;
-use crate::limits::LEASE_EXTENSION_MIN;
+use crate::limits::{LEASE_EXTENSION_MIN, LEASE_RENEWAL_BATCH_MAX};
 use crate::member::Member;
 use crate::member::error::ServeError;
 
 /// The delay before a member retries forwarding a request to the leader. *Source*: etcd.
 const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The state machine version from which every member accepts a batch of renewals.
+const BATCH_VERSION: u32 = 4;
 
 /// Compat: the TTL that etcd reports in a time-to-live response for a lease that does not exist.
 const MISSING_LEASE_TTL_S: i64 = -1;
@@ -40,6 +46,13 @@ enum LeaseRequestError {
     Stopped,
 }
 
+/// The checkpoints that the log must clear before their leases' renewals are acknowledged.
+struct UnclearedCheckpoints {
+    term: u64,
+    /// Each lease, with the round of its checkpoint.
+    rounds: Vec<(LeaseId, u64)>,
+}
+
 impl From<ServeError> for LeaseRequestError {
     fn from(error: ServeError) -> Self {
         match error {
@@ -50,24 +63,31 @@ impl From<ServeError> for LeaseRequestError {
 }
 
 impl LeaseExpiry {
-    /// Renews a lease, locally or through the leader. Returns its TTL in seconds, or 0 if the lease
-    /// does not exist.
+    /// Renews leases, locally or through the leader. Returns the TTL of each lease in seconds, or 0
+    /// if it does not exist.
+    ///
+    /// *Shape*: `ids` has at most [`renewal_batch_max`] items.
     pub(crate) async fn keep_alive(
         &self,
         member: &Member,
         queue: &ForwardQueue,
-        id: LeaseId,
-    ) -> Result<i64, ServeError> {
+        ids: &[i64],
+    ) -> Result<Vec<i64>, ServeError> {
         let attempt = || async move {
-            match self.renew_locally(member, id).await {
+            match self.renew_locally(member, ids).await {
                 Err(LeaseRequestError::NotLeading) => {}
                 result => return result,
             }
-            let forwarded = LeaderRequest::LeaseKeepAlive(LeaseKeepAliveRequest { id: id.0 });
-            match queue.forward(member, forwarded).await {
-                Some(LeaderResponse::LeaseKeepAlive(result)) => Ok(result.ttl),
-                _ => Err(LeaseRequestError::NotLeading),
-            }
+            let forwarded = match *ids {
+                [id] => LeaderRequest::LeaseKeepAlive(LeaseKeepAliveRequest { id }),
+                _ => LeaderRequest::RenewLeases(RenewLeasesRequest { ids: ids.to_vec() }),
+            };
+            let ttls = match queue.forward(member, forwarded).await {
+                Some(LeaderResponse::LeaseKeepAlive(result)) => vec![result.ttl],
+                Some(LeaderResponse::RenewLeases(result)) => result.ttls,
+                _ => return Err(LeaseRequestError::NotLeading),
+            };
+            if ttls.len() == ids.len() { Ok(ttls) } else { Err(LeaseRequestError::NotLeading) }
         };
         retry_until_timeout(member, attempt).await
     }
@@ -93,11 +113,15 @@ impl LeaseExpiry {
         retry_until_timeout(member, attempt).await
     }
 
-    async fn renew_locally(&self, member: &Member, id: LeaseId) -> Result<i64, LeaseRequestError> {
-        // Order: the deadline moves before the leadership is checked, so that a slow disk or quorum
+    async fn renew_locally(
+        &self,
+        member: &Member,
+        ids: &[i64],
+    ) -> Result<Vec<i64>, LeaseRequestError> {
+        // Order: the deadlines move before the leadership is checked, so that a slow disk or quorum
         // delays only the acknowledgement. Extending a lease is always safe.
-        let is_known = || member.reader().lease(id).is_some();
-        if !self.extend_deadline(member, id).await && is_known() {
+        let is_known = |id: &i64| member.reader().lease(LeaseId(*id)).is_some();
+        if !self.extend_deadlines(member, ids).await && ids.iter().any(is_known) {
             return Err(LeaseRequestError::NotLeading);
         }
         // The leader's own lease is enough to renew a lease without asking peers. If there is a
@@ -105,37 +129,81 @@ impl LeaseExpiry {
         // `LEASE_EXTENSION_MIN` ago. It gives every lease its full TTL plus that time, so no lease
         // expires before the time promised here. A lease that is missing here proves nothing,
         // though: a newer leader may have granted it.
-        if !(self.leads_by_lease(member).await && is_known()) {
+        if !(self.leads_by_lease(member).await && ids.iter().all(is_known)) {
             self.confirm_leadership(member).await?;
         }
+        let mut ttls = vec![None; ids.len()];
         loop {
             let changed = self.changed.notified();
-            let Some(lease) = member.reader().lease(id) else { return Ok(0) };
-            let renewal = self.deadlines.lock().renew(id, self.clock.now());
-            match renewal {
-                Renewal::NotLeading | Renewal::Unknown => {
-                    return Err(LeaseRequestError::NotLeading);
-                }
-                // Compat: the renewal of an expired lease waits until it is revoked.
-                Renewal::Expired | Renewal::Checkpointing => changed.await,
-                Renewal::Checkpointed { term, round } => {
-                    clear_checkpoint(member, id, term).await?;
-                    self.deadlines.lock().on_cleared(id, round);
-                }
-                Renewal::Renewed => {
-                    self.renewed.fetch_add(1, Ordering::Relaxed);
-                    return Ok(lease.granted_ttl_s);
-                }
+            let uncleared = self.settle_renewals(member, ids, &mut ttls)?;
+            if let Some(ttls) = ttls.iter().copied().collect::<Option<Vec<i64>>>() {
+                let renewed = ttls.iter().filter(|ttl| **ttl != 0).count();
+                self.renewed.fetch_add(renewed as u64, Ordering::Relaxed);
+                return Ok(ttls);
+            }
+            match uncleared {
+                Some(uncleared) => self.clear_checkpoints(member, uncleared).await?,
+                None => changed.await,
             }
         }
     }
 
-    /// Extends a lease's deadline. Returns false if this member keeps no deadlines.
+    /// Fills in the TTL of each further renewal that may be acknowledged. Returns the checkpoints
+    /// that keep other renewals waiting.
+    fn settle_renewals(
+        &self,
+        member: &Member,
+        ids: &[i64],
+        ttls: &mut [Option<i64>],
+    ) -> Result<Option<UnclearedCheckpoints>, LeaseRequestError> {
+        let mut uncleared = None;
+        // The lock is held throughout, so that all checkpoints belong to one term.
+        let (mut deadlines, now) = (self.deadlines.lock(), self.clock.now());
+        for (&id, ttl) in ids.iter().zip(ttls).filter(|(_, ttl)| ttl.is_none()) {
+            let Some(lease) = member.reader().lease(LeaseId(id)) else {
+                *ttl = Some(0);
+                continue;
+            };
+            match deadlines.renew(lease.id, now) {
+                Renewal::NotLeading | Renewal::Unknown => {
+                    return Err(LeaseRequestError::NotLeading);
+                }
+                // Compat: the renewal of an expired lease waits until it is revoked.
+                Renewal::Expired | Renewal::Checkpointing => {}
+                Renewal::Checkpointed { term, round } => {
+                    let empty = UnclearedCheckpoints { term, rounds: Vec::new() };
+                    uncleared.get_or_insert(empty).rounds.push((lease.id, round));
+                }
+                Renewal::Renewed => *ttl = Some(lease.granted_ttl_s),
+            }
+        }
+        Ok(uncleared)
+    }
+
+    async fn clear_checkpoints(
+        &self,
+        member: &Member,
+        UnclearedCheckpoints { term, rounds }: UnclearedCheckpoints,
+    ) -> Result<(), ServeError> {
+        let cleared = rounds.iter().map(|(id, _)| LeaseCheckpoint { id: id.0, remaining_ttl: 0 });
+        let request = LeaseCheckpointRequest { checkpoints: cleared.collect() };
+        member.propose_fenced(command::Request::LeaseCheckpoint(request), term).await?;
+        let mut deadlines = self.deadlines.lock();
+        for (id, round) in rounds {
+            deadlines.on_cleared(id, round);
+        }
+        Ok(())
+    }
+
+    /// Extends the deadlines of leases. Returns false if this member keeps no deadlines.
     ///
     /// A new leader sets its deadlines after one commit. Renewals wait for that, because their
     /// repetitions would delay the commit.
-    async fn extend_deadline(&self, member: &Member, id: LeaseId) -> bool {
-        let extend = || self.deadlines.lock().renew(id, self.clock.now()) != Renewal::NotLeading;
+    async fn extend_deadlines(&self, member: &Member, ids: &[i64]) -> bool {
+        let extend = || {
+            let (mut deadlines, now) = (self.deadlines.lock(), self.clock.now());
+            ids.iter().all(|id| deadlines.renew(LeaseId(*id), now) != Renewal::NotLeading)
+        };
         let changed = self.changed.notified();
         if extend() {
             return true;
@@ -195,10 +263,11 @@ impl LeaseExpiry {
     }
 }
 
-async fn clear_checkpoint(member: &Member, id: LeaseId, term: u64) -> Result<(), ServeError> {
-    let cleared = LeaseCheckpoint { id: id.0, remaining_ttl: 0 };
-    let request = LeaseCheckpointRequest { checkpoints: vec![cleared] };
-    member.propose_fenced(command::Request::LeaseCheckpoint(request), term).await.map(drop)
+/// Returns the number of renewals that [`LeaseExpiry::keep_alive`] accepts at once. A leader of
+/// release 0.3.0, and the source of a following cluster, take them one at a time.
+pub(crate) fn renewal_batch_max(member: &Member) -> usize {
+    let is_supported = member.reader().state_machine_version() >= BATCH_VERSION;
+    if is_supported && !member.follower.is_active() { LEASE_RENEWAL_BATCH_MAX } else { 1 }
 }
 
 /// Repeats an attempt until it has a result. Gives up an attempt once there is a leader of a later
@@ -280,13 +349,17 @@ async fn respond(
 ) -> Result<LeaderResponse, LeaseRequestError> {
     match forwarded {
         Some(LeaderRequest::LeaseKeepAlive(request)) => {
-            let ttl = member.leases().renew_locally(member, LeaseId(request.id)).await?;
+            let ttl = member.leases().renew_locally(member, &[request.id]).await?[0];
             let header = None;
             Ok(LeaderResponse::LeaseKeepAlive(LeaseKeepAliveResponse {
                 header,
                 id: request.id,
                 ttl,
             }))
+        }
+        Some(LeaderRequest::RenewLeases(request)) => {
+            let ttls = member.leases().renew_locally(member, &request.ids).await?;
+            Ok(LeaderResponse::RenewLeases(RenewLeasesResponse { ttls }))
         }
         Some(LeaderRequest::LeaseTimeToLive(request)) => {
             let result = member.leases().time_to_live_locally(member, &request).await?;
