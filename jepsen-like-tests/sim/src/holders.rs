@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 use futures::stream;
-use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseTimeToLiveRequest};
+use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
 use proto::log::command::Request;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -181,11 +181,13 @@ impl Holder {
             let wait = held.ttl * part / 100;
             clock::pass(wait).await;
             let sent = Instant::now();
-            if sender.send(LeaseKeepAliveRequest { id: held.id }).is_err() {
+            // A member batches the renewals that arrive together.
+            let ahead = *self.dice.pick(&[None, None, Some(held.id), Some(NEVER_GRANTED)]);
+            let ids = Vec::from_iter(ahead.into_iter().chain([held.id]));
+            if ids.iter().any(|&id| sender.send(LeaseKeepAliveRequest { id }).is_err()) {
                 return After::Renew;
             }
-            let response = self.await_response(&process, responses.message()).await;
-            let Some(Ok(Some(response))) = response else {
+            let Some(response) = self.await_renewals(&process, &mut responses, &ids).await else {
                 self.trace(&process, format_args!("renewal of {} got no response", held.id));
                 return After::Renew;
             };
@@ -206,6 +208,24 @@ impl Holder {
             }
         }
         After::LetGo
+    }
+
+    /// Checks that the responses match the requests for `ids`, and returns the last response.
+    async fn await_renewals(
+        &mut self,
+        process: &SimProcess,
+        responses: &mut tonic::Streaming<LeaseKeepAliveResponse>,
+        ids: &[i64],
+    ) -> Option<LeaseKeepAliveResponse> {
+        let mut last = None;
+        for &id in ids {
+            let response = self.await_response(process, responses.message()).await?.ok()??;
+            if response.id != id || (id == NEVER_GRANTED && response.ttl != 0) {
+                self.check(process, Err(anyhow!("the renewal of lease {id} got {response:?}")));
+            }
+            last = Some(response);
+        }
+        last
     }
 
     /// Queries the lease's remaining TTL, and checks that it does not exceed the granted TTL plus a
@@ -232,6 +252,9 @@ impl Holder {
         }
     }
 }
+
+/// The ID of a lease that no client requests.
+const NEVER_GRANTED: i64 = -1;
 
 /// The time that a new leader adds, because clients could not renew while there was no leader.
 const EXTENSION_MAX: Duration = Duration::from_secs(1);
