@@ -4,7 +4,8 @@
 //! still need are kept, up to a count and a byte limit; while a snapshot is being sent, the entries
 //! after it are kept up to the byte limit, or a slow follower would need one snapshot after
 //! another; a follower that lags by more than the byte limit gets a snapshot, even if it still
-//! responds. A large state raises the byte limit while a follower joins.
+//! responds. A large state raises the byte limit while a follower joins. A member that is short of
+//! space purges each segment in time to reuse it, so that its log does not draw on the reserve.
 //!
 //! Must not know: how a flush is done.
 
@@ -146,6 +147,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     // The largest size of the state since the last flush.
     let mut peak_bytes = 0;
     let mut join = JoinProgress::default();
+    let mut saves_space = false;
     loop {
         tokio::select! {
             biased;
@@ -165,12 +167,16 @@ pub(crate) async fn run(core: Arc<Core>) {
         growth.record(applied.index, bytes);
         join.update(&core, cut_index(applied.index, &growth, &core.config.retention, false));
         let retention = &current_retention(&core, &join);
-        purge_log(&core, &growth, retention).await;
+        saves_space = must_save_space(&core, saves_space);
+        core.log.set_saving_space(saves_space);
+        let reuse_cut = if saves_space { cut_for_reuse(&core).min(applied.index) } else { 0 };
+        purge_log(&core, &growth, retention, reuse_cut).await;
         let state_bytes = core.reader.sizes().in_use_bytes;
         peak_bytes = state_bytes.max(peak_bytes);
         // A flush releases a part of the reserve, which the program that fills the disk then takes.
         let may_wait = core.space.is_full() && !has_freed_space(&core, peak_bytes - state_bytes);
         let due = bytes - flushed_bytes >= retention.flush_bytes
+            || core.flushed_and_purged().map_or(0, |(flushed, _)| flushed) < reuse_cut
             || flushed_at.elapsed() >= retention.flush_interval && !may_wait;
         if !due || entries == flushed_entries {
             continue;
@@ -181,6 +187,23 @@ pub(crate) async fn run(core: Arc<Core>) {
             return;
         }
     }
+}
+
+/// Returns whether the log must stay within two files. That lasts until there is ample space for a
+/// third file, or the member would create and remove that file in turns.
+fn must_save_space(core: &Core, saves_space: bool) -> bool {
+    core.space.is_short_after(if saves_space { core.config.log_limits.segment_bytes } else { 0 })
+}
+
+/// Returns the index up to which the log must be purged, so that the older of its two files is free
+/// by the time that the newer is full. The limits on bytes do not ensure this, because a small
+/// command takes several times its size in the log.
+fn cut_for_reuse(core: &Core) -> u64 {
+    if core.snapshots_under_way.is_any() {
+        return 0;
+    }
+    // The log counts indexes from 0, so this is also the index of the entry before the recent ones.
+    core.log.first_recent_index(core.config.log_limits.segment_bytes / 2)
 }
 
 /// Returns whether a finished compaction has removed enough rows to be worth a flush.
@@ -199,10 +222,11 @@ async fn remove_stale_part(core: &Core, applied_index: u64) {
     }
 }
 
-async fn purge_log(core: &Core, growth: &Growth, retention: &Retention) {
+async fn purge_log(core: &Core, growth: &Growth, retention: &Retention, reuse_cut: u64) {
     let Some((flushed, cut)) = core.flushed_and_purged() else { return };
     core.copies.release_stale(cut);
     let upto = cut_index(flushed, growth, retention, core.snapshots_under_way.is_any());
+    let upto = upto.max(reuse_cut.min(flushed));
     if upto <= cut {
         return;
     }
@@ -214,7 +238,7 @@ async fn purge_log(core: &Core, growth: &Growth, retention: &Retention) {
     }
     // Order: request the purge before raising the floor closes a stream, or openraft would reopen
     // the same stream.
-    core.log_floor.raise(growth.index_within(retention.keep_bytes).min(flushed));
+    core.log_floor.raise(growth.index_within(retention.keep_bytes).max(reuse_cut).min(flushed));
 }
 
 fn cut_index(flushed: u64, growth: &Growth, retention: &Retention, sending: bool) -> u64 {

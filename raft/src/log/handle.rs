@@ -87,6 +87,8 @@ struct Front<E> {
     done: Vec<SyncCallback>,
     failed: Option<String>,
     closing: bool,
+    /// See [`Log::set_saving_space`].
+    saves_space: bool,
 }
 
 /// The writing half of the log, owned by the thread or task that drives it.
@@ -128,6 +130,7 @@ impl<E: LogEntry> Log<E> {
             done: Vec::new(),
             failed: None,
             closing: false,
+            saves_space: false,
         };
         let shared = Arc::new(SharedLog {
             files,
@@ -350,6 +353,20 @@ impl<E: LogEntry> Log<E> {
         read_entry(&*file, location, index)
     }
 
+    /// While `saves_space` is set, the log preallocates no segment, and keeps a spare only as its
+    /// second file. It takes no further space if each segment is purged before the next is full.
+    pub(crate) fn set_saving_space(&self, saves_space: bool) {
+        if std::mem::replace(&mut self.shared.front().saves_space, saves_space) != saves_space {
+            self.shared.wake.notify();
+        }
+    }
+
+    /// Returns the index of the first entry of the newest segments that together hold `bytes_min`,
+    /// which must be less than a segment.
+    pub(crate) fn first_recent_index(&self, bytes_min: u64) -> u64 {
+        self.shared.front().state.first_recent_index(bytes_min)
+    }
+
     /// Returns the counter of bytes that are waiting to be synced.
     pub fn backlog(&self) -> &LogBacklog {
         &self.shared.backlog
@@ -491,7 +508,7 @@ impl<E: LogEntry> Driver<E> {
     /// Records the last sync and commit in the log, and creates the next segment's file. Called
     /// when no write is queued.
     pub(crate) fn idle(&mut self) {
-        let outcome = self.mark().and_then(|()| self.writer.prepare_spare());
+        let outcome = self.mark().and_then(|()| self.adjust_spares(LogWriter::prepare_spare));
         self.check(outcome);
     }
 
@@ -513,8 +530,13 @@ impl<E: LogEntry> Driver<E> {
 
     /// Ensures that a background thread creates the next segment's file before it is needed.
     pub(crate) fn prepare_spare_in_background(&mut self) {
-        let outcome = self.writer.prepare_spare_in_background();
+        let outcome = self.adjust_spares(LogWriter::prepare_spare_in_background);
         self.check(outcome);
+    }
+
+    fn adjust_spares(&mut self, prepare: fn(&mut LogWriter) -> io::Result<()>) -> io::Result<()> {
+        let saves_space = self.shared.front().saves_space;
+        if saves_space { self.writer.remove_extra_spares() } else { prepare(&mut self.writer) }
     }
 
     fn check(&mut self, outcome: io::Result<()>) {

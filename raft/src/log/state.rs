@@ -205,6 +205,15 @@ impl<E: LogEntry> LogState<E> {
         self.slots.iter().filter_map(|slot| slot.location)
     }
 
+    /// Returns the index of the first entry in the newest segment if that is filled up to
+    /// `offset_min`, and otherwise that of the first entry in the segment before it.
+    pub(crate) fn first_recent_index(&self, offset_min: u64) -> u64 {
+        let Some(newest) = self.locations().next_back() else { return self.first_index };
+        let segment = newest.segment.saturating_sub(u64::from(newest.offset < offset_min));
+        let is_older = |slot: &EntrySlot<E>| slot.location.is_some_and(|at| at.segment < segment);
+        self.first_index + self.slots.partition_point(is_older) as u64
+    }
+
     /// Returns the term of the entry at `index`.
     pub(crate) fn term_at(&self, index: u64) -> Option<u64> {
         let at = usize::try_from(index.checked_sub(self.first_index)?).ok()?;

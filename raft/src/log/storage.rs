@@ -76,6 +76,16 @@ impl RunningLog {
         self.log.verify_segment(before)
     }
 
+    /// See [`Log::set_saving_space`].
+    pub(crate) fn set_saving_space(&self, saves_space: bool) {
+        self.log.set_saving_space(saves_space);
+    }
+
+    /// See [`Log::first_recent_index`].
+    pub(crate) fn first_recent_index(&self, bytes_min: u64) -> u64 {
+        self.log.first_recent_index(bytes_min)
+    }
+
     pub(crate) fn last_log_id(&self) -> store::LogId {
         last_log_id(self.log.ends().1)
     }

@@ -303,6 +303,15 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Removes the spare segments that give the log more than two files.
+    pub(crate) fn remove_extra_spares(&mut self) -> io::Result<()> {
+        if self.preallocation.as_ref().is_some_and(JoinHandle::is_finished) {
+            self.join_preallocation()?;
+        }
+        let kept = usize::from(self.older.is_empty()).min(self.spares.len());
+        self.spares.drain(kept..).try_for_each(|spare| self.files.remove(&spare))
+    }
+
     /// Waits for a running background preallocation, if any, and adds its file to the spares.
     pub(crate) fn join_preallocation(&mut self) -> io::Result<()> {
         let Some(preallocation) = self.preallocation.take() else { return Ok(()) };

@@ -111,7 +111,13 @@ impl SpaceLedger {
     }
 
     pub(crate) fn is_short(&self) -> bool {
-        !rules::has_space(self.state.lock().own_at(self.applied_bytes()).growth_bytes)
+        self.is_short_after(0)
+    }
+
+    /// Returns whether this member would be short of space after `bytes` of commands.
+    pub(crate) fn is_short_after(&self, bytes: u64) -> bool {
+        let own = self.state.lock().own_at(self.applied_bytes());
+        !rules::has_space(own.after(bytes).growth_bytes)
     }
 
     /// Returns whether this member has hardly any space beside its reserve.

@@ -3,6 +3,9 @@
 
 use std::time::Duration;
 
+use engram_raft::DiskBudget;
+use engram_raft::log::LogFiles as _;
+
 use crate::cluster::{TestCluster, eventually, sleep_virtual};
 
 #[tokio::test(start_paused = true)]
@@ -96,4 +99,50 @@ async fn the_log_is_kept_short_while_disk_space_is_low() {
     consensus.set_disk_low(true);
     sleep_virtual(Duration::from_secs(2)).await;
     assert!(consensus.metrics().cut_index > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn log_alternates_between_two_files_while_the_member_is_short_of_space() {
+    let mut cluster = TestCluster::started(1).await;
+    let files = cluster.nodes[0].files.clone();
+    let large_files = || {
+        let length = |name: &String| files.bytes(name).map_or(0, |bytes| bytes.len());
+        files.list().expect("a list").iter().filter(|name| length(name) >= 256 << 10).count()
+    };
+    for _ in 0..12 {
+        cluster.put(0, "key", &"x".repeat(100_000)).await.expect("accepted");
+    }
+    assert!(large_files() > 5);
+    let short = DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 12 << 20 };
+    cluster.consensus(0).set_disk_budget(short);
+    sleep_virtual(Duration::from_secs(2)).await;
+    // Small entries take far more space in the log than their commands have.
+    for number in 0..2000 {
+        cluster.put(0, "key", &number.to_string()).await.expect("accepted");
+        sleep_virtual(Duration::from_millis(10)).await;
+        assert!(large_files() <= 2, "after {number} writes: {:?}", files.list());
+    }
+    cluster.kill(0).await;
+    cluster.start(0).await.expect("the member starts again");
+    assert_eq!(cluster.get(0, "key").await.as_deref(), Some("1999"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn spare_segment_is_created_again_only_once_it_would_not_make_the_member_short() {
+    let cluster = TestCluster::started(1).await;
+    for _ in 0..3 {
+        cluster.put(0, "key", &"x".repeat(100_000)).await.expect("accepted");
+    }
+    // Each step has the budget for growth, and whether the log then has a spare segment.
+    for (growth_bytes, expected) in
+        [(1 << 30, true), (0, false), (2100 << 10, false), (3 << 20, true)]
+    {
+        cluster.consensus(0).set_disk_budget(DiskBudget { growth_bytes, ..DiskBudget::UNLIMITED });
+        sleep_virtual(Duration::from_secs(1)).await;
+        cluster.put(0, "key", "value").await.expect("accepted");
+        sleep_virtual(Duration::from_secs(1)).await;
+        let names = cluster.nodes[0].files.list().expect("a list");
+        let has_spare = names.iter().any(|name| name.starts_with("spare-"));
+        assert_eq!(has_spare, expected, "with a budget of {growth_bytes}: {names:?}");
+    }
 }
