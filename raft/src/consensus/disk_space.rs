@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::election::transfer::active_voters;
 use super::{Consensus, Core};
 use crate::errors::PeerError;
+use crate::runtime::blocking::BackgroundDrop;
 use crate::space::rules::{self, DiskBudget};
 
 /// The effects of a lack of disk space on a member.
@@ -140,7 +141,8 @@ async fn wait_for_space(core: &Core, bytes: u64, lag_entries: u64) -> bool {
     false
 }
 
-/// Rejects the offer of a snapshot if the missing parts of its files do not fit on the disk.
+/// Rejects the offer of a snapshot if the missing parts of its files do not fit on the disk, and
+/// then discards the parts that have arrived. The caller must hold the right to receive.
 pub(super) fn admit_snapshot(
     core: &Core,
     total_bytes: u64,
@@ -148,7 +150,13 @@ pub(super) fn admit_snapshot(
 ) -> Result<(), PeerError> {
     let missing_bytes = total_bytes.saturating_sub(held_bytes.iter().sum());
     // A budget counts commands, which are stored twice. A snapshot is stored once.
-    if core.space.admit(missing_bytes / 2) { Ok(()) } else { Err(no_space()) }
+    if core.space.admit(missing_bytes / 2) {
+        return Ok(());
+    }
+    // The sender gives up a checkpoint that is rejected, so these parts would only take the space
+    // that the next one needs.
+    drop(core.receiving.take().map(|partial| BackgroundDrop::new(partial, core.blocking)));
+    Err(no_space())
 }
 
 fn no_space() -> PeerError {

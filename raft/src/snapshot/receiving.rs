@@ -7,9 +7,8 @@
 //! - A file is resumed only if it is announced again with the same name, length and checksum; all
 //!   other partial files are removed.
 //! - A late chunk from an abandoned attempt is not written.
-//! - An abandoned transfer is removed after a timeout, or once the member has caught up through the
-//!   log.
-//!
+//! - An abandoned transfer is removed after a timeout, once the member has caught up through the
+//!   log, or when the member has no space for the snapshot that it is offered.
 //!
 //! Must not know: connections, openraft's core, the contents of the files.
 
@@ -175,6 +174,12 @@ impl SnapshotReceiver {
             }
             None => Err(abandoned_error()),
         }
+    }
+
+    /// Removes and returns the partial snapshot, which the caller should drop on a blocking thread.
+    /// The caller must hold the [`Turn`].
+    pub(crate) fn take(&self) -> Option<PartialSnapshot> {
+        self.incoming.lock().take()
     }
 
     /// Removes and returns an abandoned partial snapshot, which the caller should drop on a

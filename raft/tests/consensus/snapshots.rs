@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use engram_raft::DiskBudget;
+
 use crate::cluster::{TestCluster, eventually, put, sleep_virtual};
 use crate::wire::TransferRecord;
 
@@ -116,6 +118,23 @@ async fn interrupted_snapshot_transfer_resumes_where_it_stopped() {
     assert!(first >= 1 << 20 && second >= 1 << 20, "{sent:?}");
     assert_eq!(first + second, total, "nothing was sent twice: {sent:?}");
     assert!(!cluster.nodes[behind].published.installs.lock().is_empty(), "it was installed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_without_space_for_a_snapshot_discards_the_part_that_it_has_received() {
+    let (mut cluster, _, behind) = start_with_lagging_member().await;
+    cluster.wire.break_after_pieces(2);
+    cluster.start(behind).await.expect("the member starts again");
+    eventually("a broken transfer", || cluster.wire.sent().first().copied()).await;
+    let full = DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 0 };
+    cluster.consensus(behind).set_disk_budget(full);
+    sleep_virtual(Duration::from_secs(5)).await;
+    cluster.consensus(behind).set_disk_budget(DiskBudget::UNLIMITED);
+    cluster.assert_consistent().await;
+    let sent = cluster.wire.sent();
+    let [first, second] = sent[..] else { panic!("one broken transfer and one whole: {sent:?}") };
+    assert!(first.bytes >= 1 << 20, "{sent:?}");
+    assert_eq!(second.bytes, second.total, "the member has kept a part");
 }
 
 #[tokio::test(start_paused = true)]
