@@ -39,6 +39,8 @@ pub(crate) type ToApply = (Entry, Option<openraft::storage::ApplyResponder<TypeC
 pub(crate) struct ApplyCounters {
     /// Bytes of batches applied since the start.
     pub(crate) bytes: AtomicU64,
+    /// The part of `bytes` that had been applied when the last flush was requested.
+    pub(crate) flushed_bytes: AtomicU64,
     /// Entries applied since the start.
     pub(crate) entries: AtomicU64,
     /// Commands applied since the start.

@@ -76,6 +76,13 @@ impl Consensus {
         }
     }
 
+    /// Returns the approximate size of the applied commands that the state holds only in memory.
+    pub fn unflushed_bytes(&self) -> u64 {
+        let counters = &self.core.counters;
+        let flushed_bytes = counters.flushed_bytes.load(Ordering::Relaxed);
+        counters.bytes.load(Ordering::Relaxed).saturating_sub(flushed_bytes)
+    }
+
     /// Lets compactions yield to writes while the state is smaller than `bytes`.
     pub fn pace_compactions_below(&self, bytes: u64) {
         self.core.counters.paced_below_bytes.store(bytes, Ordering::Relaxed);
@@ -160,6 +167,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             drop(core.raft.trigger().snapshot().await);
             return;
         }
+        // A flush counts from the poll after its request, when its files normally exist.
+        core.counters.flushed_bytes.store(flushed_bytes, Ordering::Relaxed);
         let bytes = core.counters.bytes.load(Ordering::Relaxed);
         let entries = core.counters.entries.load(Ordering::Relaxed);
         let Some(applied) = core.applied_log_id() else { continue };

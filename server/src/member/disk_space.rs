@@ -91,17 +91,30 @@ impl Member {
         if self.full_disk().is_some() { Err(EtcdError::NoLeader.into()) } else { Ok(()) }
     }
 
+    /// Returns the last part of the budget for updates, which repeated updates must leave to those
+    /// of deletions. It is a third of the budget that a whole reserve file gives.
+    pub(super) fn deletion_budget_bytes(&self) -> u64 {
+        let flag = self.config.min_free_disk_bytes;
+        let statuses = self.volumes.statuses.lock();
+        let file_bytes = statuses.values().map(|status| status.space.file_bytes(flag)).min();
+        file_bytes.unwrap_or(0) / 8 / COPIES_ON_DISK
+    }
+
     /// Records a measurement, or `None` for one that failed.
     fn record_volume(&self, name: &'static str, space: Option<VolumeSpace>) {
         let flag = self.config.min_free_disk_bytes;
         let mut statuses = self.volumes.statuses.lock();
         statuses.remove(name);
         statuses.extend(space.map(|space| (name, VolumeStatus::new(space, flag))));
-        let budget = statuses.values().fold(DiskBudget::UNLIMITED, |least, it| DiskBudget {
+        let mut budget = statuses.values().fold(DiskBudget::UNLIMITED, |least, it| DiskBudget {
             growth_bytes: least.growth_bytes.min(it.budget.growth_bytes),
             follow_bytes: least.follow_bytes.min(it.budget.follow_bytes),
             reserve_bytes: least.reserve_bytes.min(it.budget.reserve_bytes),
         });
+        // No measurement shows the next flush, which would otherwise use up most of this budget at
+        // once.
+        let unflushed_bytes = self.consensus.unflushed_bytes() / COPIES_ON_DISK;
+        budget.reserve_bytes = budget.reserve_bytes.saturating_sub(unflushed_bytes);
         self.consensus.set_disk_budget(budget);
         // Shorten the Raft log first, because compaction does not free the entries that are kept
         // for lagging followers.

@@ -19,7 +19,7 @@ use super::audit::actions;
 use super::auth::{Caller, CallerIdentity};
 use super::error::ServeError;
 use super::quota::cost_bytes;
-use super::reserved_writes::{ReserveClaim, find_claim, keeps_size};
+use super::reserved_writes::{ReserveClaim, find_claim, is_repeated, keeps_size};
 
 /// The bytes that etcd's envelope adds to a request beyond Engram's encoding, so that both reject
 /// requests from the same size on. Compat: etcd measures its marshalled `InternalRaftRequest`.
@@ -153,7 +153,10 @@ impl Member {
             || match find_claim(request) {
                 Some(ReserveClaim::Compaction) => true,
                 Some(ReserveClaim::Update(put)) => {
-                    cost_bytes <= budget.reserve_bytes && keeps_size(&self.reader, put)?
+                    let shared = budget.reserve_bytes.saturating_sub(self.deletion_budget_bytes());
+                    cost_bytes <= budget.reserve_bytes
+                        && keeps_size(&self.reader, put)?
+                        && (cost_bytes <= shared || !is_repeated(&self.reader, &put.key)?)
                 }
                 None => false,
             };

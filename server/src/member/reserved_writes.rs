@@ -3,17 +3,22 @@
 //! Kubernetes cannot free space with deletions alone. It first marks an object, its controllers
 //! renew their Lease and remove finalizers, and it records each compaction before it runs. The
 //! store cannot read objects, which may be encrypted, so it recognizes these writes by their shape.
+//! Heartbeats have the same shape, but they never end, so they may not use all of the space.
 //!
 //! Must not know: how much space there is.
 
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget};
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, request_op};
 use proto::log::command;
-use store::{ReadError, Reader};
+use proto::spliced::EncodedKeyValue;
+use store::{ReadError, Reader, Revision};
 
 /// The bytes by which an update may enlarge a value: enough for a deletion timestamp, a finalizer,
 /// or the conditions of a terminating namespace with their managed fields.
 const UPDATE_GROWTH_BYTES_MAX: usize = 2048;
+/// The number of writes of a key since the last compaction from which its updates count as
+/// repeated. It leaves room for the start of a Pod and for its deletion.
+const REPEATED_WRITES_MIN: i64 = 16;
 /// Compat: an API server writes a revision to this key before each compaction.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";
 const REVISION_DIGITS_MAX: usize = 20;
@@ -56,4 +61,24 @@ pub(super) fn keeps_size(reader: &Reader, put: &PutRequest) -> Result<bool, Read
     // The encoded response is slightly larger than the key and the value in it.
     let stored_bytes = prost::Message::encoded_len(&found);
     Ok(found.count > 0 && put.key.len() + put.value.len() <= stored_bytes + UPDATE_GROWTH_BYTES_MAX)
+}
+
+/// Returns whether a key has been written so often since the last compaction that its next update
+/// is likely to be a heartbeat.
+pub(super) fn is_repeated(reader: &Reader, key: &[u8]) -> Result<bool, ReadError> {
+    let read = |revision: Revision| {
+        let row = reader.value_at(key, revision)?;
+        Ok(row.and_then(|row| EncodedKeyValue::from(row).decode().ok()))
+    };
+    let Some(current) = read(Revision(0))? else { return Ok(false) };
+    let compacted = reader.compacted_revision();
+    if current.create_revision > compacted.0 {
+        return Ok(current.version >= REPEATED_WRITES_MIN);
+    }
+    match read(compacted) {
+        Ok(old) => Ok(old.is_some_and(|old| current.version - old.version >= REPEATED_WRITES_MIN)),
+        // Another compaction has just restarted the count.
+        Err(ReadError::Compacted { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
 }

@@ -7,6 +7,7 @@ use engram_server::VolumeSpace;
 use pb::alarm_request::AlarmAction;
 use pb::compare::{CompareTarget, TargetUnion};
 use proto::etcdserverpb as pb;
+use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::{Code, Status};
 
 use crate::paused::{PausedCluster, pass_ms};
@@ -83,6 +84,12 @@ fn assert_no_space<T: std::fmt::Debug>(result: Result<T, Status>) {
 
 /// Writes a key as an API server does, and returns the new revision.
 async fn write_if(node: &TestMember, put: pb::PutRequest, revision: i64) -> Result<i64, Status> {
+    let response = node.kv().txn(put_if(put, revision)).await?.into_inner();
+    assert!(response.succeeded);
+    Ok(response.header.expect("a header").revision)
+}
+
+fn put_if(put: pb::PutRequest, revision: i64) -> pb::TxnRequest {
     let compare = pb::Compare {
         key: put.key.clone(),
         target: CompareTarget::Mod.into(),
@@ -91,14 +98,11 @@ async fn write_if(node: &TestMember, put: pb::PutRequest, revision: i64) -> Resu
     };
     let read = pb::RangeRequest { key: put.key.clone(), ..Default::default() };
     let only = |request| vec![pb::RequestOp { request: Some(request) }];
-    let txn = pb::TxnRequest {
+    pb::TxnRequest {
         compare: vec![compare],
         success: only(pb::request_op::Request::RequestPut(put)),
         failure: only(pb::request_op::Request::RequestRange(read)),
-    };
-    let response = node.kv().txn(txn).await?.into_inner();
-    assert!(response.succeeded);
-    Ok(response.header.expect("a header").revision)
+    }
 }
 
 async fn delete(node: &TestMember, key: &'static str) -> i64 {
@@ -288,6 +292,51 @@ async fn updates_stop_before_they_use_the_space_that_a_compaction_needs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn repeated_updates_leave_the_last_part_of_their_share_to_deletions_until_a_compaction() {
+    let node = one().await;
+    let mut pod = write_if(&node, put("pod", 100), 0).await.expect("there is space");
+    let mut lease = 0;
+    for _ in 0..20 {
+        lease = write_if(&node, put("lease", 100), lease).await.expect("there is space");
+    }
+    let space = VolumeSpace { size_bytes: 1 << 30, available_bytes: 0, held_bytes: 46 << 20 };
+    node.member.monitor_volume("data", move || Ok(space));
+    wait_for_cluster_shortage(&node).await;
+    assert_no_space(write_if(&node, put("lease", 100), lease).await);
+    for bytes in [200, 300, 250] {
+        pod = write_if(&node, put("pod", bytes), pod).await.expect("a step of a deletion");
+    }
+    let revision = delete(&node, "pod").await;
+
+    let compaction = pb::CompactionRequest { revision, physical: false };
+    node.kv().compact(compaction).await.expect("compacted");
+    for _ in 0..16 {
+        lease = write_if(&node, put("lease", 100), lease).await.expect("it is counted anew");
+    }
+    assert_no_space(write_if(&node, put("lease", 100), lease).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_count_against_the_reserve_before_they_are_flushed() {
+    let cluster = PausedCluster::start(1).await;
+    let update = async |revision| {
+        let response = cluster.kv(0).txn(put_if(put("node", 500_000), revision)).await?;
+        pass_ms(500).await;
+        Ok::<_, Status>(response.into_inner().header.expect("a header").revision)
+    };
+    let mut revision = update(0).await.expect("there is space");
+    pass_ms(60_000).await;
+    // The share is 3 MiB on the disk. An update needs space for its log entry too.
+    let space = VolumeSpace { size_bytes: 1 << 30, available_bytes: 0, held_bytes: 43 << 20 };
+    cluster.members[0].monitor_volume("data", move || Ok(space));
+    pass_ms(1000).await;
+    for _ in 0..5 {
+        revision = update(revision).await.expect("it fits");
+    }
+    assert_no_space(update(revision).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_would_use_the_reserved_disk_space_is_rejected() {
     let machine = MemberWithDisk::new(one().await).await;
     machine.leave((64 << 20) + 100_000).await;
@@ -373,4 +422,31 @@ async fn a_full_member_spends_its_reserve_on_no_timed_flush_unless_that_frees_sp
     cluster.kv(0).compact(compaction).await.expect("compacted");
     pass_ms(1000).await;
     assert!(consensus.metrics().flushed_index > flushed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_member_defragments_once_it_has_finished_the_compaction_that_it_has_applied() {
+    let cluster = PausedCluster::start(3).await;
+    let write = |number| {
+        let put = pb::PutRequest { key: vec![number].into(), ..Default::default() };
+        pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+    };
+    let txn = pb::TxnRequest { success: (1..=100).map(write).collect(), ..Default::default() };
+    for _ in 0..100 {
+        cluster.kv(0).txn(txn.clone()).await.expect("there is space");
+    }
+    let revision = cluster.members[0].reader().revision().0;
+    let compaction = pb::CompactionRequest { revision, physical: false };
+    cluster.kv(2).compact(compaction).await.expect("compacted");
+    let full = &cluster.members[2];
+    let nothing = raft::DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 0 };
+    full.consensus().set_disk_budget(nothing);
+    cluster.kv(0).put(put("a", 1)).await.expect("a majority has space");
+    pass_ms(100).await;
+    assert!(full.full_disk().is_some());
+    assert!(full.reader().physically_compacted_revision().0 < revision);
+
+    let mut maintenance = MaintenanceClient::new(cluster.service(2));
+    maintenance.defragment(pb::DefragmentRequest {}).await.expect("it frees the member's space");
+    assert_eq!(full.reader().physically_compacted_revision().0, revision);
 }
