@@ -26,6 +26,7 @@ use super::superseded::stop_if_superseded;
 use crate::apply::machine::SnapshotData;
 use crate::apply::waiters::{Receipt, WaitGuard};
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
+use crate::identity::epoch;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::network::acknowledgements::rollback_message;
 use crate::peer::{PeerFuture, PeerHandler, PeerResponseStream, convert};
@@ -51,7 +52,7 @@ impl Handler {
         stop_if_superseded(&self.core, header);
         let identity = &self.core.identity;
         let from = header.map(|header| MemberId(header.from_member_id));
-        // After `--force-new-cluster`, the former members may still elect leaders of another log.
+        // A former member may have another log. Release 0.3.0 forced a cluster without a new epoch.
         if let Some(from) = from.filter(|from| is_former_member(&self.core, *from)) {
             return Err(PeerError::Identity(format!("member {from} was removed from the cluster")));
         }
@@ -63,12 +64,32 @@ impl Handler {
         checked.map_err(stopped)?
     }
 
+    /// Checks a call of a leader or a candidate. The caller may be unknown, because this member may
+    /// lag, but it must not be from before `--force-new-cluster`.
+    ///
+    /// Raft would reject such a caller too, but with this member's term. The former members would
+    /// then elect a leader in a higher term, which would overwrite this member's log.
+    async fn check_with_vote(
+        &self,
+        header: Option<&peer::PeerHeader>,
+        vote: Option<&peer::Vote>,
+    ) -> Result<MemberId, PeerError> {
+        let from = self.check(header).await?;
+        let logged = self.core.log.last_log_id().term;
+        if vote.is_some_and(|vote| epoch::is_earlier(vote.term, logged)) {
+            return Err(PeerError::Identity(format!(
+                "member {from} belongs to a cluster that was replaced with --force-new-cluster"
+            )));
+        }
+        Ok(from)
+    }
+
     async fn handle_append(
         &self,
         mut requests: BoxStream<'static, peer::AppendRequest>,
     ) -> Result<BoxStream<'static, AppendResult>, PeerError> {
         let Some(first) = requests.next().await else { return Ok(stream::empty().boxed()) };
-        let from = self.check(first.header.as_ref()).await?;
+        let from = self.check_with_vote(first.header.as_ref(), first.vote.as_ref()).await?;
         let decode_error = Arc::new(Mutex::new(None));
         let pending = Arc::new(Mutex::new(PendingAppends::default()));
         let requests = stream::iter([first]).chain(requests);
@@ -98,7 +119,7 @@ impl Handler {
     }
 
     async fn handle_heartbeat(&self, request: peer::AppendRequest) -> AppendResult {
-        let from = self.check(request.header.as_ref()).await?;
+        let from = self.check_with_vote(request.header.as_ref(), request.vote.as_ref()).await?;
         if let Some(digest_report) = &request.applied {
             self.core.digests.record_peer_report(from, digest_report);
         }
@@ -120,7 +141,7 @@ impl Handler {
         request: peer::VoteRequest,
         pre: bool,
     ) -> Result<peer::VoteResponse, PeerError> {
-        self.check(request.header.as_ref()).await?;
+        self.check_with_vote(request.header.as_ref(), request.vote.as_ref()).await?;
         let own = self.core.raft.with_raft_state(|state| *state.vote_ref()).await;
         let request = convert::vote_request_from_message(&request, own.map_err(stopped)?)?;
         let response = if pre {
@@ -160,7 +181,7 @@ impl Handler {
         else {
             return Err(convert::malformed("a snapshot without a header"));
         };
-        let from = self.check(begin.header.as_ref()).await?;
+        let from = self.check_with_vote(begin.header.as_ref(), begin.vote.as_ref()).await?;
         self.check_term(begin.vote.as_ref())?;
         let turn = self.core.receiving.acquire_turn().await?;
         if begin.is_offer {
@@ -191,7 +212,7 @@ impl Handler {
         &self,
         request: peer::TransferLeaderRequest,
     ) -> Result<peer::TransferLeaderResponse, PeerError> {
-        self.check(request.header.as_ref()).await?;
+        self.check_with_vote(request.header.as_ref(), request.from_leader.as_ref()).await?;
         let request = convert::transfer_from_message(&request)?;
         let is_target = *request.to_node_id() == self.core.identity.member_id().0;
         if is_target && self.core.is_unfit.load(Ordering::Relaxed) {

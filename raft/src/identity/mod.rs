@@ -6,6 +6,7 @@
 //!
 //! Must not know: openraft, sockets.
 
+pub(crate) mod epoch;
 pub(crate) mod local;
 
 use sha1::{Digest as _, Sha1};

@@ -2,7 +2,7 @@
 //!
 //! Invariants: no entry of this member's log is dropped (a commit is recorded without a sync, so
 //! after a crash an acknowledged entry may not look committed); the new entry is durable before the
-//! core starts; its term has not been used by any member.
+//! core starts; its term begins an [`epoch`] that the former members do not reach.
 //!
 //! Must not know: its caller. It runs before the core starts, so no peer is reachable.
 
@@ -14,6 +14,7 @@ use openraft::storage::RaftLogStorage as _;
 use store::MemberId;
 
 use crate::errors::StartError;
+use crate::identity::epoch;
 use crate::log::RaftLog;
 use crate::types::{Entry, Membership, Payload, PeerNode, from_store, log_id, vote};
 
@@ -37,7 +38,7 @@ pub(crate) async fn force_new_cluster(
     }
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     let newest = ends.last_log_id.max(kept).map_or(0, |last| last.leader_id.term);
-    let term = voted.max(newest) + 1;
+    let term = epoch::start_next(voted.max(newest));
     let index = kept.map_or(0, |kept| kept.index + 1);
     let nodes = BTreeMap::from([(member.0, PeerNode { peer_urls, ..PeerNode::default() })]);
     let alone = Membership::new(vec![BTreeSet::from([member.0])], nodes)

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use engram_raft::MemberChange;
 use engram_raft::log::LogFiles as _;
+use engram_raft::{MemberChange, MembershipRules};
 use futures::FutureExt as _;
 
 use crate::cluster::{TestCluster, sleep_virtual};
+use crate::lost_disks::add_voter;
 
 const A_WHILE: Duration = Duration::from_secs(10);
 
@@ -77,6 +78,14 @@ async fn without_the_first_member() -> TestCluster {
     cluster
 }
 
+async fn write_in_several_terms(cluster: &TestCluster) {
+    for _ in 0..5 {
+        cluster.put(1, "key", "former").await.expect("accepted");
+        sleep_virtual(A_WHILE).await;
+        cluster.consensus(cluster.leader().await).transfer_leader(None).await.expect("moved");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn removed_member_that_forces_a_new_cluster_cannot_remove_the_others() {
     let mut cluster = without_the_first_member().await;
@@ -94,18 +103,60 @@ async fn removed_member_that_forces_a_new_cluster_cannot_remove_the_others() {
 #[tokio::test(start_paused = true)]
 async fn former_majority_that_still_runs_does_not_overwrite_a_forced_cluster() {
     let mut cluster = without_the_first_member().await;
-    for _ in 0..5 {
-        cluster.put(1, "key", "former").await.expect("accepted");
-        sleep_virtual(A_WHILE).await;
-        cluster.consensus(cluster.leader().await).transfer_leader(None).await.expect("moved");
-    }
+    write_in_several_terms(&cluster).await;
     assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
     cluster.put(0, "key", "forced").await.expect("accepted");
     let term = cluster.consensus(0).term();
-    assert!(term < cluster.consensus(1).term());
     cluster.network.restore_all_links();
     sleep_virtual(A_WHILE).await;
     assert_eq!(cluster.consensus(0).term(), term);
     assert_eq!(cluster.get(0, "key").await.as_deref(), Some("forced"));
     assert!([1, 2].iter().any(|old| cluster.consensus(*old).removed().now_or_never().is_some()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_the_former_members_added_does_not_overwrite_a_forced_cluster() {
+    let mut cluster = TestCluster::new(3);
+    for node in &mut cluster.nodes {
+        node.config.rules = MembershipRules { strict: false, ..MembershipRules::default() };
+    }
+    cluster.start_all().await;
+    sleep_virtual(A_WHILE).await;
+    cluster.kill(0).await;
+    sleep_virtual(A_WHILE).await;
+    write_in_several_terms(&cluster).await;
+    let added = add_voter(&mut cluster).await;
+    let id = cluster.nodes[added].id;
+    cluster.consensus(cluster.leader().await).transfer_leader(Some(id)).await.expect("moved");
+    cluster.isolate(0);
+    assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
+    cluster.put(0, "key", "forced").await.expect("accepted");
+    let term = cluster.consensus(0).term();
+    let assert_undisturbed = async |cluster: &TestCluster| {
+        sleep_virtual(A_WHILE).await;
+        assert_eq!(cluster.consensus(0).failure(), None);
+        assert_eq!(cluster.consensus(0).term(), term);
+        assert_eq!(cluster.get(0, "key").await.as_deref(), Some("forced"));
+        assert!(cluster.consensus(added).term() < term, "the new term stays unknown to it");
+    };
+    cluster.network.restore_all_links();
+    assert_undisturbed(&cluster).await;
+
+    // Without its quorum, the added member campaigns after a restart.
+    for number in [1, 2, added] {
+        cluster.kill(number).await;
+    }
+    cluster.start(added).await.expect("it starts");
+    assert_undisturbed(&cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn former_leader_is_rejected_before_the_forced_entry_is_applied() {
+    let mut cluster = without_the_first_member().await;
+    write_in_several_terms(&cluster).await;
+    cluster.network.restore_all_links();
+    // Several heartbeats arrive while the member elects itself.
+    cluster.nodes[0].sync_takes = Duration::from_millis(300);
+    assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
+    assert_eq!(cluster.get(0, "key").await, None);
 }

@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use crate::cluster::{TestCluster, sleep_virtual};
-use engram_raft::StartError;
 use engram_raft::log::MemoryLogFiles;
+use engram_raft::{MemberChange, PeerError, StartError};
+use proto::peer::{HelloRequest, PeerHeader, ReadIndexRequest};
 use store::engine::MemoryEngines;
 
 pub(crate) fn wipe(cluster: &mut TestCluster, number: usize) {
@@ -74,4 +75,25 @@ async fn data_directory_keeps_its_ids_when_the_configuration_changes() {
     cluster.start(0).await.expect("the member starts again");
     assert_eq!(cluster.consensus(0).ids(), ids);
     assert_eq!(cluster.get(0, "key").await.as_deref(), Some("value"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_of_a_removed_member_are_rejected() {
+    let cluster = TestCluster::settled(3).await;
+    let leader = cluster.consensus(cluster.leader().await);
+    let caller = cluster.consensus(cluster.follower().await);
+    let caller = caller.peer_handler().hello(HelloRequest::default()).await.expect("a response");
+    let header = PeerHeader {
+        cluster_id: caller.cluster_id,
+        from_member_id: caller.member_id,
+        to_member_id: leader.ids().1.0,
+        from_identity: caller.identity,
+        ..PeerHeader::default()
+    };
+    let (handler, request) = (leader.peer_handler(), ReadIndexRequest { header: Some(header) });
+    handler.read_index(request.clone()).await.expect("a member is served");
+    let remove = MemberChange::Remove { id: store::MemberId(caller.member_id) };
+    leader.change_members(remove).await.expect("removed");
+    let response = handler.read_index(request).await;
+    assert!(matches!(response, Err(PeerError::Identity(_))), "{response:?}");
 }

@@ -17,10 +17,15 @@ use crate::membership::prepare_joining_member;
 const A_WHILE: Duration = Duration::from_secs(10);
 
 /// Adds and starts a voter through the leader, and returns its index.
-async fn add_voter(cluster: &mut TestCluster) -> usize {
+pub(crate) async fn add_voter(cluster: &mut TestCluster) -> usize {
     let (number, peer_urls) = prepare_joining_member(cluster);
     let add = MemberChange::AddVoter { id: cluster.nodes[number].id, peer_urls };
-    cluster.consensus(cluster.leader().await).change_members(add).await.expect("added");
+    let leader = cluster.consensus(cluster.leader().await).clone();
+    leader.change_members(add).await.expect("added");
+    // The flags of a new member do not list removed members.
+    let members = leader.members();
+    let listed = &mut cluster.nodes[number].config.initial_cluster;
+    listed.retain(|it| members.iter().any(|member| member.peer_urls == it.peer_urls));
     cluster.start(number).await.expect("the member joins");
     sleep_virtual(A_WHILE).await;
     number
