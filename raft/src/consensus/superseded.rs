@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer::{HelloRequest, PeerHeader};
+use proto::peer::{HelloRequest, HelloResponse, PeerHeader};
 use store::MemberId;
 
 use super::membership::removal;
@@ -66,15 +66,8 @@ pub(crate) async fn notify_silent_members(core: Arc<Core>) {
             }
             let stored = Arc::clone(&core.metrics.borrow_watched().membership_config);
             let members = stored.nodes().map(|(id, _)| MemberId(*id));
-            let calls =
-                members.filter(|id| !consensus.is_live(*id)).filter_map(|id| {
-                    let peer = core.peer(id, Lane::Requests)?;
-                    let header = PeerHeader { from_leader: true, ..core.identity.header_to(id) };
-                    let request = HelloRequest { header: Some(header), inquiry: None };
-                    Some(async move {
-                        tokio::time::timeout(lease, peer.hello(request)).await.ok()?.ok()
-                    })
-                });
+            let silent = members.filter(|id| !consensus.is_live(*id));
+            let calls = silent.map(|id| notify_member(&core, id));
             // A member is also silent if it has forced a new cluster, which replaces this one.
             for response in join_all(Vec::from_iter(calls)).await.iter().flatten() {
                 removal::check_response(&core, response);
@@ -86,4 +79,24 @@ pub(crate) async fn notify_silent_members(core: Arc<Core>) {
         () = core.stopped() => {}
         () = work => {}
     }
+}
+
+/// Tells the process at the address of `member` which data directory the cluster expects, and
+/// returns its response.
+async fn notify_member(core: &Core, member: MemberId) -> Option<HelloResponse> {
+    let peer = core.peer(member, Lane::Requests)?;
+    let notify = |id| {
+        let from_leader = core.leadership().is_leader;
+        let header = PeerHeader { from_leader, ..core.identity.header_to(id) };
+        let request = HelloRequest { header: Some(header), inquiry: None };
+        tokio::time::timeout(core.config.timing.lease(), peer.hello(request))
+    };
+    let response = notify(member).await.ok()?.ok()?;
+    // A wiped founder may run with its old flags at the address of its replacement. It ignores
+    // calls for another ID, because a wrong peer URL must not stop a member.
+    let responder = MemberId(response.member_id);
+    if removal::is_former_member(core, responder) {
+        drop(notify(responder).await);
+    }
+    Some(response)
 }

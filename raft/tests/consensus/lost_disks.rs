@@ -147,6 +147,42 @@ async fn wiped_founder_stops_for_good_once_the_leader_reaches_it() {
     assert_eq!(cluster.get(1, "key").await.as_deref(), Some("precious"));
 }
 
+/// Replaces the stopped founder with a member at the same address, which is not started.
+async fn replace_founder(cluster: &TestCluster) {
+    sleep_virtual(A_WHILE).await;
+    let leader = cluster.consensus(cluster.leader().await);
+    let remove = MemberChange::Remove { id: cluster.nodes[0].id };
+    leader.change_members(remove).await.expect("removed");
+    let peer_urls = vec!["http://m0:2380".to_owned()];
+    let add = MemberChange::AddLearner { id: store::MemberId(99), peer_urls };
+    leader.change_members(add).await.expect("added");
+}
+
+#[tokio::test(start_paused = true)]
+async fn wiped_founder_stops_at_the_address_of_its_replacement() {
+    let mut cluster = grown().await;
+    cluster.kill(0).await;
+    wipe(&mut cluster, 0);
+    replace_founder(&cluster).await;
+    start_founder_alone(&mut cluster).await;
+    cluster.network.restore_all_links();
+    eventually("stop", || cluster.consensus(0).data_loss()).await;
+    assert_eq!(cluster.get(1, "key").await.as_deref(), Some("precious"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn forced_founder_keeps_running_at_the_address_of_its_replacement() {
+    let mut cluster = grown().await;
+    cluster.kill(0).await;
+    replace_founder(&cluster).await;
+    cluster.nodes[0].config.force_new_cluster = true;
+    cluster.start(0).await.expect("it starts");
+    sleep_virtual(A_WHILE).await;
+    assert_eq!(cluster.consensus(0).failure(), None);
+    assert_eq!(cluster.get(0, "key").await.as_deref(), Some("precious"));
+    assert!(!is_removed(&cluster, 1) && !is_removed(&cluster, 2));
+}
+
 #[tokio::test(start_paused = true)]
 async fn one_survivor_stops_a_wiped_founder_that_holds_no_keys() {
     let mut cluster = grown().await;
