@@ -268,6 +268,20 @@ async fn new_member_of_the_previous_release_gets_no_vote_after_the_upgrade() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn removed_member_finds_a_leader_that_joined_after_it_stopped() {
+    let mut cluster = grown().await;
+    cluster.stop(2).await;
+    sleep_virtual(A_WHILE).await;
+    let remove = MemberChange::Remove { id: cluster.nodes[2].id };
+    cluster.consensus(0).change_members(remove).await.expect("removed");
+    let newer = add_voter(&mut cluster).await;
+    let id = cluster.nodes[newer].id;
+    cluster.consensus(0).transfer_leader(Some(id)).await.expect("handed over");
+    cluster.start(2).await.expect("it starts");
+    eventually("removal", || is_removed(&cluster, 2).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_detects_its_removal_by_a_leader_of_the_previous_release() {
     let cluster = grown_before_the_upgrade().await;
     let remove = MemberChange::Remove { id: cluster.nodes[2].id };

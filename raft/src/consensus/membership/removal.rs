@@ -19,6 +19,7 @@ use tokio::time::MissedTickBehavior;
 
 use crate::consensus::{Consensus, Core};
 use crate::identity::local::Recognition;
+use crate::limits::KNOWN_PEERS_MAX;
 use crate::peer::{Lane, PeerAddress};
 
 /// The timeout for a peer to report its identity and members.
@@ -97,21 +98,37 @@ async fn is_removed(core: &Core) -> bool {
     let identity = core.identity.identity();
     let (cluster, own) = (identity.cluster_id.0, identity.member_id);
     let header = PeerHeader { cluster_id: cluster, from_member_id: own.0, ..Default::default() };
-    let requests = peers(core, own).into_iter().map(|peer_urls| {
+    let query = |peer_urls| {
         let address = PeerAddress { member_id: MemberId(0), peer_urls };
         let peer = core.transport.peer(&address, Lane::Requests);
         let request = HelloRequest { header: Some(header.clone()), inquiry: None };
         async move { tokio::time::timeout(RESPONSE_TIMEOUT, peer.hello(request)).await.ok()?.ok() }
-    });
+    };
+    let mut queried = peers(core, own);
     // The first response that proves the removal is enough, so a dead peer does not delay the
     // result.
-    let mut responses: FuturesUnordered<_> = requests.collect();
+    let mut responses: FuturesUnordered<_> = queried.iter().cloned().map(query).collect();
     while let Some(response) = responses.next().await {
-        if response.is_some_and(|response| proves_removal(core, &response)) {
+        let Some(response) = response else { continue };
+        if proves_removal(core, &response) {
             return true;
+        }
+        // A follower's word is no proof, but its leader may have joined after this member left.
+        if is_own_cluster(core, &response) && response.asker_was_removed == Some(true) {
+            for member in response.members {
+                if queried.len() < KNOWN_PEERS_MAX && queried.insert(member.peer_urls.clone()) {
+                    responses.push(query(member.peer_urls));
+                }
+            }
         }
     }
     false
+}
+
+/// Returns whether a response comes from this member's cluster, as far as it knows.
+fn is_own_cluster(core: &Core, response: &HelloResponse) -> bool {
+    core.identity.recognize(response) != Recognition::Foreign
+        && !is_former_member(core, MemberId(response.member_id))
 }
 
 /// Records this member's removal if a response to another call proves it.
