@@ -3,6 +3,7 @@
 //! Must not know: how peers are called.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use store::MemberId;
 use tokio::time::Instant;
 
 use crate::errors::PeerError;
+use crate::leadership::Contact;
 use crate::peer::Lane;
 
 /// The minimum duration of an outage before it is logged.
@@ -20,7 +22,10 @@ const REPEATED_AFTER: Duration = Duration::from_secs(60);
 
 /// The current outages, by peer and lane.
 #[derive(Default)]
-pub(crate) struct Outages(Mutex<HashMap<(u64, Lane), Outage>>);
+pub(crate) struct Outages {
+    current: Mutex<HashMap<(u64, Lane), Outage>>,
+    contact: Arc<Contact>,
+}
 
 struct Outage {
     since: Instant,
@@ -28,9 +33,16 @@ struct Outage {
 }
 
 impl Outages {
+    /// Creates an empty record for the member that records its leader's messages in `contact`.
+    pub(crate) fn new(contact: Arc<Contact>) -> Self {
+        Self { current: Mutex::default(), contact }
+    }
+
     /// Records the outcome of a call to `peer`. Returns whether a message was logged.
     pub(crate) fn record(&self, peer: MemberId, lane: Lane, error: Option<&PeerError>) -> bool {
-        let mut outages = self.0.lock();
+        let mut outages = self.current.lock();
+        // A follower makes none of these calls, so it has not seen whether an outage has ended.
+        outages.retain(|_, outage| !self.contact.is_younger_than(outage.since.elapsed()));
         let Some(error) = error else {
             let over = outages.remove(&(peer.0, lane));
             let Some(over) = over.filter(|over| over.logged_at.is_some()) else { return false };

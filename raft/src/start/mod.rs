@@ -150,7 +150,7 @@ async fn start_on(
             acknowledged: Acknowledgements::default(),
             links: Arc::clone(&links),
             log_floor: state.log_floor.clone(),
-            outages: Outages::default(),
+            outages: Outages::new(Arc::clone(&state.contact)),
             space: Arc::clone(&state.space),
             blocking,
         }),
@@ -196,6 +196,7 @@ struct OpenState {
     snapshots_under_way: SnapshotsUnderWay,
     copies: StateCopies,
     log_floor: LogFloor,
+    contact: Arc<Contact>,
     blocking: BlockingRunner,
 }
 
@@ -242,6 +243,7 @@ async fn open_state(
         snapshots_under_way: under_way,
         copies,
         log_floor: LogFloor::default(),
+        contact: Arc::default(),
         blocking,
     })
 }
@@ -350,7 +352,7 @@ fn assemble(
         Arc::clone(&log),
         config.log_limits,
     );
-    let contact = Arc::new(Contact::default());
+    let contact = state.contact;
     let (leadership_sender, leadership_changes) = watch::channel(Leadership::default());
     let observe =
         leadership::observe(raft.metrics(), Arc::clone(&contact), config.timing, leadership_sender);
