@@ -13,6 +13,7 @@ use store::limits::IDENTITY_VERSION;
 use crate::cluster::{TestCluster, eventually, sleep_virtual};
 use crate::identities::wipe;
 use crate::membership::prepare_joining_member;
+use crate::warnings::{collect_warnings, warnings_with};
 
 const A_WHILE: Duration = Duration::from_secs(10);
 
@@ -265,6 +266,18 @@ async fn new_member_of_the_previous_release_gets_no_vote_after_the_upgrade() {
     assert!(has_pending());
     cluster.wire.emulate_previous_release(false);
     eventually("vote", || (!has_pending()).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_warns_once_about_a_new_member_of_the_previous_release() {
+    let mut cluster = TestCluster::settled(1).await;
+    collect_warnings();
+    add_voter(&mut cluster).await;
+    cluster.wire.emulate_previous_release(true);
+    let old = add_voter(&mut cluster).await;
+    let warnings = warnings_with("runs an earlier release");
+    assert_eq!(warnings.len(), 1, "{warnings:?}");
+    assert!(warnings[0].contains(&cluster.nodes[old].id.to_string()), "{warnings:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,7 +5,7 @@
 //! and would compute another digest; a recorded mark never changes. Must not know: how a mark is
 //! checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use crate::types::PeerNode;
 pub(crate) async fn run(core: Arc<Core>) {
     let consensus = Consensus { core: Arc::clone(&core) };
     let work = async {
+        let mut outdated = BTreeSet::new();
         loop {
             tokio::time::sleep(Duration::from_millis(core.config.timing.heartbeat_ms)).await;
             if !core.leadership().is_leader {
@@ -32,7 +33,7 @@ pub(crate) async fn run(core: Arc<Core>) {
                 consensus.raise_when_all_support(IDENTITY_VERSION).await;
             }
             if has_marks(&core) {
-                record_marks(&consensus).await;
+                record_marks(&consensus, &mut outdated).await;
             }
         }
     };
@@ -48,8 +49,9 @@ pub(super) fn has_marks(core: &Core) -> bool {
     core.reader.state_machine_version() >= IDENTITY_VERSION
 }
 
-/// Writes one entry with the marks that this leader has seen and the membership lacks.
-async fn record_marks(consensus: &Consensus) {
+/// Writes one entry with the marks that this leader has seen and the membership lacks. `outdated`
+/// holds the members whose release was already reported as too old.
+async fn record_marks(consensus: &Consensus, outdated: &mut BTreeSet<u64>) {
     let core = &consensus.core;
     let stored = Arc::clone(&core.metrics.borrow_watched().membership_config);
     let unmarked = stored.nodes().filter(|(_, node)| node.data_mark.is_none());
@@ -66,6 +68,15 @@ async fn record_marks(consensus: &Consensus) {
         true => MemberSurvey::collect(core).await,
         false => MemberSurvey::default(),
     };
+    outdated.retain(|id| nodes.contains_key(id));
+    for id in nodes.keys().filter(|id| survey.cannot_apply(**id, IDENTITY_VERSION)) {
+        if outdated.insert(*id) {
+            tracing::warn!(
+                member_id = %MemberId(*id),
+                "a new member runs an earlier release, which cannot join this cluster: upgrade it"
+            );
+        }
+    }
     nodes.retain(|id, _| is_voter(*id) || survey.can_apply(*id, IDENTITY_VERSION));
     if nodes.is_empty() {
         return;

@@ -51,6 +51,11 @@ impl MemberSurvey {
         let response = self.0.get(&member);
         response.is_some_and(|response| response.state_machine_version_max >= state_machine_version)
     }
+
+    /// Returns whether `member` has responded, and lacks support for this state machine version.
+    pub(crate) fn cannot_apply(&self, member: u64, state_machine_version: u32) -> bool {
+        self.0.contains_key(&member) && !self.can_apply(member, state_machine_version)
+    }
 }
 
 fn recently_heard_members(core: &Core, lease: Duration) -> Vec<MemberId> {
