@@ -1,7 +1,7 @@
 //! Builds and starts a cluster of one server from the data of a former cluster.
 //!
 //! Invariants: the source is only read; the new store has a new cluster ID, so the former members
-//! cannot overwrite it, which they could after `--force-new-cluster`.
+//! cannot overwrite it.
 
 use std::fs::{self, File};
 use std::path::Path;
