@@ -57,18 +57,18 @@ impl WatchControl {
         self.push_rejection(permit, reason.into());
     }
 
-    /// Cancels a watcher. An unknown ID gets no response, as in etcd.
+    /// Cancels a watcher, and drops its unsent events. An unknown ID gets no response, as in etcd.
+    ///
+    /// A queued progress notification would cover the dropped events, so it is withdrawn, and
+    /// requested again after the response.
+    ///
+    /// *Cancellation*: that second request may be lost.
     pub async fn cancel(&self, watch_id: i64) {
         let Some(permit) = self.permit().await else { return };
-        let mut registry = self.shared.registry.lock();
-        let mut state = self.stream.state.lock();
-        if registry.remove(&self.stream, &mut state, watch_id) {
-            let reply = response::canceled(watch_id, registry.published);
-            state.queue.push(Item::Response(reply));
-            permit.forget();
+        let has_withdrawn_progress = self.remove(permit, watch_id);
+        if has_withdrawn_progress {
+            self.progress().await;
         }
-        drop(state);
-        self.stream.wake.notify_one();
     }
 
     /// Requests a progress notification for the whole stream. It is sent with ID -1 after all
@@ -129,6 +129,22 @@ impl WatchControl {
         drop(state);
         drop(registry);
         self.stream.wake.notify_one();
+    }
+
+    /// Removes a watcher, and returns whether that has withdrawn a progress notification.
+    fn remove(&self, permit: SemaphorePermit<'_>, watch_id: i64) -> bool {
+        let mut registry = self.shared.registry.lock();
+        let mut state = self.stream.state.lock();
+        if !registry.remove(&self.stream, &mut state, watch_id) {
+            return false;
+        }
+        let has_withdrawn_progress = state.queue.withdraw_progress();
+        state.queue.push(Item::Response(response::canceled(watch_id, registry.published)));
+        permit.forget();
+        drop(state);
+        drop(registry);
+        self.stream.wake.notify_one();
+        has_withdrawn_progress
     }
 
     fn push_rejection(&self, permit: SemaphorePermit<'_>, reason: String) {

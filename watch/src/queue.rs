@@ -59,6 +59,10 @@ pub(crate) struct Queue {
     items: VecDeque<Item>,
     counted: usize,
     bytes: usize,
+    /// The number of queued progress notifications for the whole stream.
+    progress: usize,
+    /// How many of these notifications, counted from the oldest, must not be sent.
+    withdrawn_progress: usize,
     requests: Arc<Semaphore>,
     counters: Arc<counters::Live>,
 }
@@ -67,7 +71,8 @@ impl Queue {
     /// Creates an empty queue. A permit is returned to `requests` for each response that leaves the
     /// queue.
     pub(crate) fn new(requests: Arc<Semaphore>, counters: Arc<counters::Live>) -> Self {
-        Self { items: VecDeque::new(), counted: 0, bytes: 0, requests, counters }
+        let items = VecDeque::new();
+        Self { items, counted: 0, bytes: 0, progress: 0, withdrawn_progress: 0, requests, counters }
     }
 
     /// Appends an item. Returns whether the queue was empty, in which case its reader may need
@@ -76,6 +81,7 @@ impl Queue {
         let weight = item.weight();
         self.counted += weight.items;
         self.bytes += weight.bytes;
+        self.progress += usize::from(matches!(item, Item::StreamProgress(_)));
         self.counters.pending_events.add(weight.events);
         if let Item::Events(_, batch) = &item {
             self.counters.pending_bytes.add(batch.hold());
@@ -84,14 +90,26 @@ impl Queue {
         self.items.len() == 1
     }
 
-    /// Removes and returns the oldest item.
+    /// Removes and returns the oldest item that has not been withdrawn.
     pub(crate) fn pop(&mut self) -> Option<Item> {
-        let item = self.items.pop_front()?;
-        self.forget(&item);
-        if self.items.is_empty() {
-            assert_eq!((self.counted, self.bytes), (0, 0), "items and bytes of an empty queue");
+        loop {
+            let item = self.items.pop_front()?;
+            let is_withdrawn =
+                self.withdrawn_progress > 0 && matches!(item, Item::StreamProgress(_));
+            self.forget(&item);
+            if self.items.is_empty() {
+                assert_eq!((self.counted, self.bytes), (0, 0), "items and bytes of an empty queue");
+            }
+            if !is_withdrawn {
+                return Some(item);
+            }
         }
-        Some(item)
+    }
+
+    /// Withdraws the queued progress notifications for the whole stream, and returns whether there
+    /// were any. The queue may be long, so they stay in it until [`Queue::pop`] skips them.
+    pub(crate) fn withdraw_progress(&mut self) -> bool {
+        std::mem::replace(&mut self.withdrawn_progress, self.progress) < self.progress
     }
 
     /// Removes and returns the oldest item if it is a batch for `group` of at most `bytes_max`
@@ -130,6 +148,10 @@ impl Queue {
         self.counters.pending_events.sub(weight.events);
         if let Item::Events(_, batch) = item {
             self.counters.pending_bytes.sub(batch.release());
+        }
+        if matches!(item, Item::StreamProgress(_)) {
+            self.progress -= 1;
+            self.withdrawn_progress = self.withdrawn_progress.saturating_sub(1);
         }
         if item.is_request_response() {
             self.requests.add_permits(1);

@@ -29,7 +29,7 @@ pub(crate) fn rejected(reason: String, revision: Revision) -> WatchResponse {
     }
 }
 
-/// Returns the response for a watcher that its client has canceled.
+/// Returns the response for a watcher that its client or the server has canceled.
 pub(crate) fn canceled(watch_id: i64, revision: Revision) -> WatchResponse {
     WatchResponse { canceled: true, ..empty(watch_id, revision) }
 }

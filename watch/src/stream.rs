@@ -4,10 +4,10 @@
 //! - A watcher that is not live has nothing queued: falling behind removes all events from the
 //!   queue.
 //! - A queued progress notification is preceded by all the events that it covers, so removing
-//!   events from the queue also removes progress notifications.
+//!   events from the queue also removes progress notifications. It covers a canceled watcher until
+//!   the client has been told of the cancellation.
 //! - `subscriptions` lists the live watchers. `behind` lists every announced watcher that is
 //!   behind, plus stale entries that are skipped. `not_live` counts the watchers that are not live.
-//!
 //!
 //! This module must not know the hub: a caller that changes subscriptions holds the hub's lock and
 //! updates the groups.

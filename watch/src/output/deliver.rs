@@ -51,9 +51,7 @@ impl WatchOutput {
     /// Submits the oldest unfinished delivery, unless its watchers have been canceled.
     pub(super) fn submit_delivery(&mut self) {
         let Some(mut delivery) = self.deliveries.pop_front() else { return };
-        let state = self.stream.state.lock();
-        delivery.recipients.retain(|one| state.has_watcher(one.id, one.serial));
-        drop(state);
+        self.drop_canceled_recipients(&mut delivery);
         if !delivery.recipients.is_empty() {
             self.submitted = Some(self.shared.previous_values.submit(delivery));
         }
@@ -71,7 +69,14 @@ impl WatchOutput {
         }
     }
 
+    fn drop_canceled_recipients(&self, delivery: &mut Delivery) {
+        let state = self.stream.state.lock();
+        delivery.recipients.retain(|one| state.has_watcher(one.id, one.serial));
+    }
+
     fn emit_response_of(&mut self, mut delivery: Delivery) {
+        // The server may have canceled a watcher while its previous values were read.
+        self.drop_canceled_recipients(&mut delivery);
         let response = delivery.take_response();
         self.emit(&delivery.recipients, response.header, &response.encoded, response.events);
         if delivery.has_unread_events() {

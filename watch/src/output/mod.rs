@@ -21,6 +21,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::previous::{Delivery, DeliveryOutcome};
 use crate::registry::SharedHub;
+use crate::response;
 use crate::scan::ScanOutcome;
 use crate::stream::{OutputStep, Stream, Turn};
 use catch_up::OpenRound;
@@ -60,6 +61,18 @@ impl WatchOutput {
     /// Returns the next response that is already prepared, without waiting.
     pub fn next_ready(&mut self) -> Option<WatchResponse> {
         self.ready.pop_front()
+    }
+
+    /// Cancels a watcher on behalf of the server, if its `created` response has been returned. A
+    /// later watcher that reuses the ID is left alone. The response follows those that are already
+    /// prepared, and precedes every progress notification. No event of the watcher follows it.
+    pub fn cancel(&mut self, watch_id: i64) {
+        let mut registry = self.shared.registry.lock();
+        let mut state = self.stream.state.lock();
+        if state.watchers.get(&watch_id).is_some_and(|watcher| watcher.announced) {
+            registry.remove(&self.stream, &mut state, watch_id);
+            self.ready.push_back(response::canceled(watch_id, registry.published));
+        }
     }
 
     /// Waits for the next response. Returns `None` if history could not be read; see

@@ -2,7 +2,8 @@
 //!
 //! Each watcher must receive exactly its matching events from its start revision on, in order and
 //! in whole revisions, until it is canceled. A progress notification never covers an undelivered
-//! event. Once the clients read again, they all catch up and the hub's queues are empty.
+//! event of a watcher whose cancellation the client has not read yet. Once the clients read again,
+//! they all catch up and the hub's queues are empty.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +31,8 @@ const STREAMS: usize = 3;
 
 #[derive(Clone, Debug)]
 struct WatchSpec {
+    /// The requested ID, which may be in use or have been used before. 0 lets the hub choose.
+    id: i64,
     range: usize,
     start: Option<i64>,
     prev_kv: bool,
@@ -44,7 +47,10 @@ enum HubStep {
     Install(Vec<(usize, bool, u8)>),
     Compact(i64),
     Create(usize, WatchSpec),
-    Cancel(usize, i64),
+    /// Cancels a watcher for its client, right after a progress request if the flag is set.
+    Cancel(usize, i64, bool),
+    /// Cancels a watcher for the server, as after the loss of a permission.
+    Revoke(usize, i64),
     Read(usize, usize),
     /// Reads without running scans, so that rounds stay open during the following steps.
     Poll(usize, usize),
@@ -65,8 +71,10 @@ fn revision() -> impl Strategy<Value = Vec<(usize, bool, u8)>> {
 fn watch_spec() -> impl Strategy<Value = WatchSpec> {
     let start = prop_oneof![Just(None), (-16i64..6).prop_map(Some)];
     let filter = prop_oneof![4 => Just(None), 1 => Just(Some(0)), 1 => Just(Some(1))];
-    (0..RANGES.len(), start, any::<bool>(), filter, any::<bool>()).prop_map(
-        |(range, start, prev_kv, filter, fragment)| WatchSpec {
+    let id = prop_oneof![2 => Just(0), 1 => 1i64..4];
+    (id, 0..RANGES.len(), start, any::<bool>(), filter, any::<bool>()).prop_map(
+        |(id, range, start, prev_kv, filter, fragment)| WatchSpec {
+            id,
             range,
             start,
             prev_kv,
@@ -85,7 +93,9 @@ fn step() -> impl Strategy<Value = HubStep> {
         1 => revision().prop_map(HubStep::Install),
         1 => (0i64..6).prop_map(HubStep::Compact),
         5 => (0..STREAMS, watch_spec()).prop_map(|(stream, spec)| HubStep::Create(stream, spec)),
-        1 => (0..STREAMS, 0i64..4).prop_map(|(stream, id)| HubStep::Cancel(stream, id)),
+        2 => (0..STREAMS, 0i64..4, any::<bool>())
+            .prop_map(|(stream, id, after_progress)| HubStep::Cancel(stream, id, after_progress)),
+        1 => (0..STREAMS, 0i64..4).prop_map(|(stream, id)| HubStep::Revoke(stream, id)),
         4 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Read(stream, count)),
         8 => (0..STREAMS, 1usize..6).prop_map(|(stream, count)| HubStep::Poll(stream, count)),
         4 => Just(HubStep::Scan),
@@ -129,7 +139,7 @@ struct ModelStream {
     /// effective start revision.
     pending_creates: Vec<(WatchSpec, i64)>,
     watchers: BTreeMap<i64, ExpectedEvents>,
-    /// The watchers with a cancel request whose response has not been read yet.
+    /// The canceled watchers whose cancellation has not been read yet.
     canceling: Vec<i64>,
 }
 
@@ -150,6 +160,7 @@ impl ModelStream {
         };
         let (key, end) = RANGES[spec.range];
         self.client.create(WatchCreateRequest {
+            watch_id: spec.id,
             start_revision: start,
             prev_kv: spec.prev_kv,
             filters: spec.filter.into_iter().collect(),
@@ -162,9 +173,33 @@ impl ModelStream {
         self.pending_creates.push((spec, next));
     }
 
+    fn cancel(&mut self, hub: &Hub, id: i64, after_progress: bool) {
+        if after_progress {
+            self.client.progress();
+        }
+        let before = hub.counters().watchers;
+        self.client.cancel(id);
+        if hub.counters().watchers < before {
+            self.canceling.push(id);
+        }
+    }
+
+    fn revoke(&mut self, hub: &Hub, id: i64) {
+        let before = hub.counters().watchers;
+        self.client.output.cancel(id);
+        if hub.counters().watchers < before {
+            let is_known = self.watchers.contains_key(&id) && !self.canceling.contains(&id);
+            assert!(is_known, "the server canceled a watcher that it has not announced");
+            self.canceling.push(id);
+        }
+    }
+
     fn receive(&mut self, ledger: &Ledger, response: &WatchResponse) {
         let id = response.watch_id;
-        if response.created {
+        if response.created && response.canceled {
+            let (spec, _) = self.pending_creates.remove(0);
+            assert_ne!(spec.id, 0, "only an ID that is in use is rejected");
+        } else if response.created {
             let (spec, start) = self.pending_creates.remove(0);
             let pieces = Vec::new();
             let known =
@@ -191,15 +226,15 @@ impl ModelStream {
         let revision = header(response);
         let concerned = |id: &i64| response.watch_id == -1 || *id == response.watch_id;
         for (id, expected) in &mut self.watchers {
-            // A canceled watcher's events are dropped immediately, which its client expects.
-            if !concerned(id) || self.canceling.contains(id) {
+            if !concerned(id) {
                 continue;
             }
             assert!(expected.start <= revision + 1, "progress below the start");
+            assert!(expected.next <= revision + 1, "progress below an earlier response");
             assert!(expected.pieces.is_empty(), "progress within a revision");
             let missed = expected.wanted(ledger, revision);
             assert!(missed.is_empty(), "progress {revision} ahead of {missed:?}");
-            expected.next = expected.next.max(revision + 1);
+            expected.next = revision + 1;
         }
     }
 }
@@ -287,13 +322,10 @@ impl HubRun {
                 self.world.ledger.compact(self.world.hub.published().0 - back);
             }
             HubStep::Create(stream, spec) => self.streams[stream].create(&self.world, spec),
-            HubStep::Cancel(stream, id) => {
-                let before = self.world.hub.counters().watchers;
-                self.streams[stream].client.cancel(id);
-                if self.world.hub.counters().watchers < before {
-                    self.streams[stream].canceling.push(id);
-                }
+            HubStep::Cancel(stream, id, after_progress) => {
+                self.streams[stream].cancel(&self.world.hub, id, after_progress);
             }
+            HubStep::Revoke(stream, id) => self.streams[stream].revoke(&self.world.hub, id),
             HubStep::Read(stream, count) => (0..count).for_each(|_| {
                 self.read(stream);
             }),

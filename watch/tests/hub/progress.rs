@@ -192,3 +192,64 @@ fn reused_watch_id_does_not_receive_progress_of_the_canceled_watcher() {
     assert_eq!(responses.len(), 2);
     assert!(responses[0].canceled && responses[1].created);
 }
+
+#[test]
+fn progress_follows_the_response_to_a_cancel_that_drops_events() {
+    let world = TestHub::default();
+    let mut client = world.client();
+    client.create(key("a"));
+    client.create(key("b"));
+    client.read_all();
+    world.put("a", "2");
+    client.progress();
+    world.put("b", "3");
+    client.cancel(0);
+    let responses = client.read_all();
+    let order: Vec<_> = responses.iter().map(|it| (it.watch_id, it.canceled, header(it))).collect();
+    assert_eq!(order, [(1, false, 3), (0, true, 3), (-1, false, 3)]);
+}
+
+#[test]
+fn progress_does_not_cover_the_history_that_a_canceled_watcher_was_reading() {
+    let world = TestHub::default();
+    world.put("a", "2");
+    let mut client = world.client();
+    client.create(all_from(2));
+    assert!(client.poll().expect("a response").created);
+    assert!(client.poll().is_none(), "the watcher waits for its history");
+    client.progress();
+    client.cancel(0);
+    let responses = client.read_all();
+    assert!(matches!(&responses[..], [only] if only.canceled), "{responses:?}");
+}
+
+#[test]
+fn cancellation_by_the_server_precedes_progress_and_ends_the_events() {
+    let world = TestHub::default();
+    world.put("a", "2");
+    let mut client = world.client();
+    client.create(WatchCreateRequest { prev_kv: true, ..key("a") });
+    client.create(key("b"));
+    client.read_all();
+    world.put("a", "3");
+    client.progress();
+    assert!(client.poll().is_none(), "the event waits for its previous value");
+    client.output.cancel(0);
+    let order: Vec<_> = client.read_all().iter().map(|it| (it.watch_id, it.canceled)).collect();
+    assert_eq!(order, [(0, true), (-1, false)]);
+}
+
+#[test]
+fn cancellation_by_the_server_spares_a_later_watcher_with_the_same_id() {
+    let world = TestHub::default();
+    let mut client = world.client();
+    client.create(WatchCreateRequest { watch_id: 5, ..key("a") });
+    client.read_all();
+    client.cancel(5);
+    client.create(WatchCreateRequest { watch_id: 5, ..key("b") });
+    client.output.cancel(5);
+    world.put("b", "2");
+    let responses = client.read_all();
+    let order: Vec<_> = responses.iter().map(|it| (it.canceled, it.events.len())).collect();
+    assert_eq!(order, [(true, 0), (false, 0), (false, 1)]);
+}

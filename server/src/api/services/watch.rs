@@ -59,7 +59,6 @@ impl Watch for WatchService {
             guard: Arc::clone(&guard),
             _checks: check_on_auth_changes(&self.0, move |now| guard.lock().record_losses(now)),
             auth_changes: self.0.auth_changes(),
-            ending: None,
             control,
             output,
             ticks,
@@ -83,8 +82,6 @@ struct OpenWatch {
     guard: Arc<Mutex<WatchGuard>>,
     _checks: JoinSet<()>,
     auth_changes: channel::Receiver<u64>,
-    /// Cancels watches whose user lost permission. May block, like a client request.
-    ending: Option<BoxFuture<'static, ()>>,
     control: watch::WatchControl,
     output: watch::WatchOutput,
     ticks: tokio::time::Interval,
@@ -126,7 +123,6 @@ impl OpenWatch {
                 },
                 _ = self.ticks.tick() => self.control.tick_progress(),
                 Ok(()) = self.auth_changes.changed() => self.cancel_unauthorized(),
-                () = wait_for_cancellations(&mut self.ending) => self.ending = None,
                 response = self.output.next() => {
                     let response = response.ok_or_else(|| self.failure())?;
                     if let Some(response) = self.filter_response(response) {
@@ -150,7 +146,7 @@ impl OpenWatch {
         if response.created
             && self.guard.lock().has_lost_permission(self.member.reader(), response.watch_id)
         {
-            self.cancel_watches(vec![response.watch_id]);
+            self.output.cancel(response.watch_id);
         }
         Some(self.with_header(response))
     }
@@ -158,22 +154,9 @@ impl OpenWatch {
     /// Cancels the watches whose users have lost read permission.
     fn cancel_unauthorized(&mut self) {
         let lost = self.guard.lock().find_unauthorized(self.member.reader());
-        self.cancel_watches(lost);
-    }
-
-    fn cancel_watches(&mut self, lost: Vec<i64>) {
-        if lost.is_empty() {
-            return;
+        for id in lost {
+            self.output.cancel(id);
         }
-        let (control, before) = (self.control.clone(), self.ending.take());
-        self.ending = Some(Box::pin(async move {
-            if let Some(before) = before {
-                before.await;
-            }
-            for id in lost {
-                control.cancel(id).await;
-            }
-        }));
     }
 
     fn handle(&mut self, request: WatchRequest) -> Option<PendingRequest> {
@@ -255,14 +238,6 @@ async fn authorize_watch(
     // The owner is set only here, so this cannot fail.
     let _first = owner.set(caller.owner(identity));
     Ok(())
-}
-
-/// Waits for `ending` to finish; never returns if it is `None`.
-async fn wait_for_cancellations(ending: &mut Option<BoxFuture<'static, ()>>) {
-    match ending {
-        Some(ending) => ending.await,
-        None => std::future::pending().await,
-    }
 }
 
 /// Converts an error of the request stream. Compat: a client that disconnected is reported as

@@ -92,7 +92,7 @@ pub(crate) struct WatchGuard {
     /// order.
     requested: VecDeque<WatchedRange>,
     open: HashMap<i64, WatchedRange>,
-    /// The watches that have lost permission and that the hub has not cancelled yet.
+    /// The watches that have lost permission and whose cancellation has not been sent yet.
     ending: HashMap<i64, EtcdError>,
 }
 
