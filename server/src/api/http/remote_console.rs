@@ -108,3 +108,26 @@ impl RemoteConsole {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn response_announces_the_close_if_the_body_is_not_read() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let send: SendToMember = Arc::new(|_| std::future::pending().boxed());
+        tokio::spawn(serve_remote_console(listener, "secret".to_owned(), send));
+        let mut client = TcpStream::connect(address).await.expect("it listens");
+        let head = "POST /secret/v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n";
+        client.write_all(head.as_bytes()).await.expect("open");
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.expect("a response");
+        assert!(response.starts_with("HTTP/1.1 403"), "{response}");
+        assert!(response.contains("connection: close\r\n"), "{response}");
+    }
+}

@@ -89,8 +89,9 @@ impl hyper::rt::Sleep for HeaderTimeout {}
 
 #[cfg(test)]
 mod tests {
-    use std::future::{pending, ready};
+    use std::future::{pending, poll_fn, ready};
 
+    use http_body::Body as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
     use tokio::time::{Instant, timeout};
 
@@ -140,6 +141,44 @@ mod tests {
             let response = send_late_body(&mut connect(), &header, "").await;
             assert!(response.contains("connection: close"), "{length}: {response}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn http_1_0_client_is_told_either_close_or_keep_alive() {
+        for (body, expected) in [("", "connection: close"), ("{}", "connection: keep-alive")] {
+            let mut client = connect();
+            let head = "GET / HTTP/1.0\r\nConnection: keep-alive\r\nContent-Length: 2\r\n\r\n";
+            client.write_all(format!("{head}{body}").as_bytes()).await.expect("open");
+            assert_eq!(read_connection_headers(&mut client).await, [expected]);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stream_announces_the_close_only_if_it_begins_before_the_end_of_its_body() {
+        for (length, expected) in [(4, &["connection: close"][..]), (2, &[])] {
+            let (mut client, socket) = duplex(4096);
+            tokio::spawn(async {
+                let (connection, _) = protocol::detect(socket).await.expect("a request");
+                // The response begins after the first part of the body, and keeps the rest.
+                let handler = |request: http::Request<Body>| async {
+                    let mut body = request.into_body();
+                    poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await;
+                    Ok(http::Response::new(body))
+                };
+                drop(serve(connection, handler, pending()).await);
+            });
+            let request = format!("POST / HTTP/1.1\r\nContent-Length: {length}\r\n\r\n{{}}");
+            client.write_all(request.as_bytes()).await.expect("open");
+            assert_eq!(read_connection_headers(&mut client).await, expected);
+        }
+    }
+
+    async fn read_connection_headers(client: &mut DuplexStream) -> Vec<String> {
+        let mut response = Vec::with_capacity(4096);
+        client.read_buf(&mut response).await.expect("open");
+        let response = String::from_utf8(response).expect("text");
+        assert!(response.contains(" 200 OK"), "{response}");
+        response.lines().filter(|it| it.starts_with("connection:")).map(str::to_owned).collect()
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,6 +15,7 @@ use http::{HeaderValue, Request, Response};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 use tonic::body::Body;
 
 /// *Source*: `maxPostHandlerReadBytes` in Go's `net/http`.
@@ -22,22 +23,31 @@ const UNREAD_BYTES_MAX: u64 = 256 << 10;
 /// This is shorter than the time after which a stopping member closes an idle connection.
 const UNREAD_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// Runs a handler, and discards the rest of a body that it has dropped. If that fails, the response
-/// announces that the connection closes.
+/// Runs a handler, and discards the rest of a body that it has dropped. If the body has not ended
+/// by then, the response announces that the connection closes.
 pub(super) async fn handle<B, F: Future<Output = Result<Response<B>, Infallible>>>(
     request: Request<Incoming>,
     handler: impl FnOnce(Request<Body>) -> F,
 ) -> F::Output {
-    // A read would send `100 Continue`, and the client would upload a body that is discarded.
+    if request.body().is_end_stream() {
+        return handler(request.map(Body::new)).await;
+    }
+    let version = request.version();
+    // Reading would ask such a client to send a body that nobody needs.
     let awaits_continue = request.headers().contains_key(EXPECT);
     let (sender, mut unread) = oneshot::channel();
     let mut response = handler(request.map(|it| Body::new(LentBody(Some((it, sender)))))).await?;
-    if let Ok(rest) = unread.try_recv()
-        && !rest.is_end_stream()
-        && (awaits_continue
-            || tokio::time::timeout(UNREAD_TIMEOUT, discard(rest)).await != Ok(true))
-    {
+    let has_ended = match unread.try_recv() {
+        Err(TryRecvError::Closed) => true,
+        // A stream still reads the body. It may end first, and then no header can be added.
+        Err(TryRecvError::Empty) => false,
+        Ok(_) if awaits_continue => false,
+        Ok(rest) => tokio::time::timeout(UNREAD_TIMEOUT, discard(rest)).await == Ok(true),
+    };
+    if !has_ended {
         response.headers_mut().entry(CONNECTION).or_insert(HeaderValue::from_static("close"));
+        // hyper would add `keep-alive` to an HTTP/1.1 response for an HTTP/1.0 client.
+        *response.version_mut() = version;
     }
     Ok(response)
 }
@@ -54,7 +64,7 @@ async fn discard(mut body: Incoming) -> bool {
     false
 }
 
-/// A body that is sent back if it is dropped before its end.
+/// A body that is sent back if it is dropped before its end. At its end, it closes the channel.
 struct LentBody(Option<(Incoming, oneshot::Sender<Incoming>)>);
 
 impl http_body::Body for LentBody {
@@ -66,8 +76,8 @@ impl http_body::Body for LentBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
         let Some((body, _)) = &mut self.0 else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(body).poll_frame(context));
-        if !matches!(frame, Some(Ok(_))) {
+        let frame = ready!(Pin::new(&mut *body).poll_frame(context));
+        if !matches!(frame, Some(Ok(_))) || body.is_end_stream() {
             self.0 = None;
         }
         Poll::Ready(frame)
