@@ -1,7 +1,7 @@
 //! The command lines that are run with both etcdctl and `engram ctl`.
 //!
 //! Invariant: each line assumes that the server has seen all earlier lines; `$LEASE` and `$MEMBER`
-//! are the IDs that the program's own server returned last.
+//! are the IDs of the last lease and of the member on the program's own server.
 
 /// One command line that is run with both programs.
 #[derive(Debug, Clone, Copy)]

@@ -1,9 +1,12 @@
 //! Masks the parts of a command's output that may differ between two runs: IDs, addresses, times
 //! and log positions.
 
+/// The IDs that a server really has, each with its placeholder. No other number is masked as an ID.
+pub(super) type KnownIds = [(u64, &'static str)];
+
 /// Returns a command's output with IDs, addresses, times and log positions replaced by
 /// placeholders.
-pub(super) fn mask(arguments: &str, text: &str) -> String {
+pub(super) fn mask(ids: &KnownIds, arguments: &str, text: &str) -> String {
     // The hash covers lease ids, which differ.
     let figures: &[usize] = match arguments {
         _ if arguments.starts_with("endpoint status") => &[4, 5, 6, 11, 12],
@@ -13,7 +16,7 @@ pub(super) fn mask(arguments: &str, text: &str) -> String {
     let lines = text.lines().map(|line| {
         let is_json = line.starts_with(['[', '{']);
         let line = if is_json { line.to_owned() } else { mask_fields(figures, line) };
-        mask_tokens(&mask_ports(&line), arguments.starts_with("lease timetolive"))
+        mask_tokens(ids, &mask_ports(&line), arguments.starts_with("lease timetolive"))
     });
     lines.collect::<Vec<_>>().join("\n")
 }
@@ -47,23 +50,23 @@ const FIELDS_FIGURES: [&str; 6] =
 
 /// Formats a protobuf message as text, with its IDs masked. Returns `None` if the bytes are not a
 /// valid message.
-pub(super) fn message(bytes: &[u8]) -> Option<String> {
+pub(super) fn message(ids: &KnownIds, bytes: &[u8]) -> Option<String> {
     let mut rest = bytes;
     let mut fields = Vec::new();
     while !rest.is_empty() {
         let tag = varint(&mut rest)?;
         let value = match tag & 7 {
-            0 => match varint(&mut rest)? {
-                id if id >= ID_MIN => "<id>".to_owned(),
-                value => value.to_string(),
-            },
+            0 => {
+                let number = varint(&mut rest)?.to_string();
+                find_placeholder(ids, &number).map_or(number, str::to_owned)
+            }
             2 => {
                 let length = usize::try_from(varint(&mut rest)?).ok()?;
                 let inner = rest.get(..length)?;
                 rest = &rest[length..];
                 // A string that happens to parse as a message does so for both programs, so the
                 // comparison still holds.
-                message(inner).filter(|_| !inner.is_empty()).unwrap_or_else(|| quoted(inner))
+                message(ids, inner).filter(|_| !inner.is_empty()).unwrap_or_else(|| quoted(inner))
             }
             _ => return None,
         };
@@ -72,8 +75,11 @@ pub(super) fn message(bytes: &[u8]) -> Option<String> {
     (fields.len() < 1000).then(|| format!("{{{}}}", fields.join(" ")))
 }
 
-/// The smallest number that is treated as an ID.
-const ID_MIN: u64 = 1 << 40;
+/// Returns the placeholder of the ID that a word spells in decimal or hexadecimal digits.
+fn find_placeholder(ids: &KnownIds, word: &str) -> Option<&'static str> {
+    let spellings = |id: u64| [id.to_string(), format!("{id:x}"), format!("{id:016x}")];
+    ids.iter().find(|(id, _)| spellings(*id).iter().any(|it| it == word)).map(|(_, name)| *name)
+}
 
 fn quoted(bytes: &[u8]) -> String {
     format!("\"{}\"", mask_ports(&bytes.escape_ascii().to_string()))
@@ -93,7 +99,7 @@ fn varint(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 /// Masks each word of a line. A TTL is masked only if it is the remaining time of a lease.
-fn mask_tokens(line: &str, ttl_counts_down: bool) -> String {
+fn mask_tokens(ids: &KnownIds, line: &str, ttl_counts_down: bool) -> String {
     let mut masked = String::new();
     let mut rest = line;
     while let Some(first) = rest.chars().next() {
@@ -101,64 +107,64 @@ fn mask_tokens(line: &str, ttl_counts_down: bool) -> String {
         let end = rest.find(|c| is_word(c) != is_word(first)).unwrap_or(rest.len());
         let (token, after) = rest.split_at(end);
         let is_ttl = masked.ends_with("\"ttl\":") || masked.ends_with("\"TTL\" : ");
-        let token = if is_ttl && ttl_counts_down {
-            "<figure>".to_owned()
+        if let Some(placeholder) = find_placeholder(ids, token) {
+            // The member commands print a space, and then pad an ID to sixteen characters.
+            let padding = " ".repeat(16usize.saturating_sub(token.len()));
+            if masked.ends_with(&format!(" {padding}")) {
+                masked.truncate(masked.len() - padding.len());
+            }
+            masked.push_str(placeholder);
+        } else if (is_ttl && ttl_counts_down) || precedes_figure(&masked) {
+            masked.push_str("<figure>");
         } else {
-            mask_token(&masked, token)
-        };
-        // An ID is padded to sixteen characters, and one ID in sixteen has a leading zero, so
-        // remove the padding.
-        if token == "<id>" {
-            masked
-                .truncate(masked.trim_end_matches(' ').len() + usize::from(masked.ends_with(' ')));
+            masked.push_str(token);
         }
-        masked.push_str(&token);
         rest = after;
     }
     masked
 }
 
-/// The text that precedes an ID in `-w fields` and JSON output. IDs are not padded there, so
-/// leading zeros can make them several digits shorter.
-const ID_FIELDS: [&str; 6] = [
-    "\"ClusterID\" : ",
-    "\"MemberID\" : ",
-    "\"ID\" : ",
-    "\"cluster_id\":\"",
-    "\"member_id\":\"",
-    "\"ID\":\"",
-];
-
-fn mask_token(before: &str, token: &str) -> String {
-    let in_id_field = || ID_FIELDS.iter().any(|field| before.ends_with(field));
-    // The member commands print a space, and then an ID that is padded to sixteen characters.
-    let is_padded = before.len() - before.trim_end_matches(' ').len() + token.len() == 1 + 16;
-    let is_long = token.len() >= 15 || (token.len() >= 12 && (is_padded || in_id_field()));
-    let is_id = is_long && token.chars().all(|c| c.is_ascii_hexdigit());
+/// Returns whether the word after this text is a number that is specific to each server.
+fn precedes_figure(before: &str) -> bool {
     let in_figure = FIGURES.iter().any(|name| {
         before.ends_with(&format!("\"{name}\":")) || before.ends_with(&format!("\"{name}\":\""))
     });
     let in_fields = FIELDS_FIGURES.iter().any(|name| before.ends_with(&format!("\"{name}\" : ")));
     let is_time =
         before.ends_with("took = ") || before.ends_with("took ") || before.ends_with("remaining(");
-    if is_id {
-        "<id>".to_owned()
-    } else if in_figure || in_fields || is_time {
-        "<figure>".to_owned()
-    } else {
-        token.to_owned()
-    }
+    in_figure || in_fields || is_time
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{mask, message};
+    use super::{KnownIds, mask, message};
+
+    const IDS: &KnownIds = &[
+        (0x00b9_fd9c_02e2_d7cc, "<cluster>"),
+        (12_058_907_941_444_434_240, "<member>"),
+        (0x3940_a1fe_a8f7_6119, "<lease>"),
+    ];
+
+    #[test]
+    fn known_id_is_masked_with_any_number_of_leading_zeros() {
+        let print = |id: u64| {
+            let text = format!("{id:x}, started\nMember {id:16x} updated\nlease {id:016x}\n[{id}]");
+            mask(&[(id, "<id>")], "member list", &text)
+        };
+        for zeros in 0..12 {
+            let masked = print(0x8e9e_05c5_2164_694d >> (4 * zeros));
+            assert_eq!(masked, "<id>, started\nMember <id> updated\nlease <id>\n[<id>]");
+        }
+    }
 
     #[test]
     fn protobuf_message_is_formatted_by_field_with_ids_masked() {
         let bytes = b"\x0a\x0c\x08\x80\x80\x80\x80\x80\x80\x80\x80\x01\x18\x05\x12\x05hello";
-        assert_eq!(message(bytes).as_deref(), Some(r#"{1:{1:<id> 3:5} 2:"hello"}"#));
-        assert_eq!(message(b"compacted revision 5\n"), None);
+        assert_eq!(
+            message(&[(1 << 56, "<id>")], bytes).as_deref(),
+            Some(r#"{1:{1:<id> 3:5} 2:"hello"}"#)
+        );
+        assert_eq!(message(IDS, b"compacted revision 5\n"), None);
     }
 
     #[test]
@@ -167,20 +173,19 @@ mod tests {
             (
                 "x",
                 r#"{"member_id":12058907941444434240,"revision":12}"#,
-                r#"{"member_id":<id>,"revision":12}"#,
+                r#"{"member_id":<member>,"revision":12}"#,
             ),
             ("lease grant 300", "\"TTL\" : 300", "\"TTL\" : 300"),
             ("lease timetolive 7f", "\"TTL\" : 299", "\"TTL\" : <figure>"),
-            ("x", "in cluster  f82d3f0ce1b2a3", "in cluster  f82d3f0ce1b2a3"),
-            ("x", "in cluster   b9fd9c02e2d7cc", "in cluster <id>"),
-            ("x", "in cluster  f82d3f0ce1b2a3c", "in cluster <id>"),
-            ("x", "\"MemberID\" : 7feb8ee8bc1675", "\"MemberID\" : <id>"),
-            ("x", r#"{"ID":"a0df4a9509c3c9"}"#, r#"{"ID":"<id>"}"#),
+            ("x", "in cluster   b9fd9c02e2d7cc", "in cluster <cluster>"),
+            ("x", "in cluster  b9fd9c02e2d7cc", "in cluster  <cluster>"),
+            ("x", "in cluster 8e9e05c52164694d", "in cluster 8e9e05c52164694d"),
+            ("x", r#"{"ID":"b9fd9c02e2d7cc"}"#, r#"{"ID":"<cluster>"}"#),
             ("x", "\"Revision\" : 7feb8ee8bc1675", "\"Revision\" : 7feb8ee8bc1675"),
             (
                 "x",
                 "lease 3940a1fea8f76119 granted with TTL(60s), remaining(59s)",
-                "lease <id> granted with TTL(60s), remaining(<figure>)",
+                "lease <lease> granted with TTL(60s), remaining(<figure>)",
             ),
             (
                 "x",
@@ -194,7 +199,7 @@ mod tests {
             ),
         ];
         for (arguments, text, expected) in rows {
-            assert_eq!(mask(arguments, text), expected);
+            assert_eq!(mask(IDS, arguments, text), expected);
         }
     }
 }

@@ -17,20 +17,25 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use proto::etcdserverpb::{MemberListRequest, ResponseHeader};
+use services::etcdserverpb::cluster_client::ClusterClient;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
+use crate::process::{dial, list_leases};
 use lines::{CtlLine, LINES};
 
 /// How long one command may take.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// One of the two programs, with the ids that its server returned.
+/// One of the two programs, with the IDs of its server.
 struct CtlSide<'a> {
     program: &'a Path,
     endpoint: &'a str,
-    lease: String,
-    member: String,
+    cluster_id: u64,
+    member_id: u64,
+    /// The lease that was granted last.
+    lease_id: Option<u64>,
 }
 
 /// The exit code and masked output of a command.
@@ -79,13 +84,8 @@ pub async fn run(
     format: &str,
     unused: &mut UnusedExceptions,
 ) -> Result<(usize, Vec<String>)> {
-    let side = |(program, endpoint)| CtlSide {
-        program,
-        endpoint,
-        lease: "7f".to_owned(),
-        member: "7f".to_owned(),
-    };
-    let (mut etcdctl_side, mut engram_side) = (side(etcdctl), side(engram));
+    let mut etcdctl_side = CtlSide::new(etcdctl).await?;
+    let mut engram_side = CtlSide::new(engram).await?;
     let (mut passed, mut findings) = (0, Vec::new());
     for line in LINES {
         let expected = etcdctl_side.run(line, format).await?;
@@ -140,22 +140,27 @@ fn accepted_by(
 /// etcdctl's exit code if a command does not support the requested output format.
 const BAD_FEATURE: i32 = 4;
 
-impl CtlSide<'_> {
+impl<'a> CtlSide<'a> {
+    async fn new((program, endpoint): (&'a Path, &'a str)) -> Result<Self> {
+        let mut client = ClusterClient::new(dial(endpoint).await?);
+        let list = client.member_list(MemberListRequest::default()).await?.into_inner();
+        let ResponseHeader { cluster_id, member_id, .. } =
+            list.header.context("a member list without a header")?;
+        Ok(Self { program, endpoint, cluster_id, member_id, lease_id: None })
+    }
+
     async fn run(&mut self, line: &CtlLine, format: &str) -> Result<CtlOutcome> {
         let arguments = line.arguments.split(' ').map(|word| match word {
             "''" => String::new(),
-            "$LEASE" => self.lease.clone(),
-            "$MEMBER" => self.member.clone(),
+            "$LEASE" => format!("{:x}", self.lease_id.unwrap_or_default()),
+            "$MEMBER" => format!("{:x}", self.member_id),
             word => word.to_owned(),
         });
         // When invoked under the name `etcdctl`, the Engram binary acts as etcdctl.
         let mut child = Command::new(self.program)
             .arg0("etcdctl")
             .args(arguments)
-            .args([
-                "-w",
-                if prints_needed_id(line) && format == "protobuf" { "json" } else { format },
-            ])
+            .args(["-w", format])
             .env_clear()
             .env("ETCDCTL_ENDPOINTS", self.endpoint)
             .stdin(Stdio::piped())
@@ -172,36 +177,17 @@ impl CtlSide<'_> {
             .await
             .with_context(|| format!("{} does not end", line.arguments))??;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        self.save_ids(line, &text);
-        let text = match mask::message(&output.stdout).filter(|_| format == "protobuf") {
+        if line.arguments.starts_with("lease grant ") {
+            self.lease_id = list_leases(self.endpoint).await?.pop();
+        }
+        let mut ids = vec![(self.cluster_id, "<cluster>"), (self.member_id, "<member>")];
+        ids.extend(self.lease_id.map(|id| (id, "<lease>")));
+        let text = match mask::message(&ids, &output.stdout).filter(|_| format == "protobuf") {
             Some(message) => message,
-            None => mask::mask(line.arguments, &text),
+            None => mask::mask(&ids, line.arguments, &text),
         };
         Ok(CtlOutcome { code: output.status.code(), text })
     }
-
-    /// Saves the lease and member IDs from a command's output, for use in later lines.
-    fn save_ids(&mut self, line: &CtlLine, text: &str) {
-        let in_fields = text.split_once("\"ID\" : ");
-        let found = if let Some((_, after)) = in_fields.or(text.split_once("\"ID\":")) {
-            let digits: String = after.chars().take_while(char::is_ascii_digit).collect();
-            digits.parse::<u64>().ok().map(|id| format!("{id:x}"))
-        } else {
-            let is_id =
-                |word: &&str| word.len() > 12 && word.chars().all(|c| c.is_ascii_hexdigit());
-            text.split([' ', ',']).find(is_id).map(str::to_owned)
-        };
-        match (found, line.arguments) {
-            (Some(id), "lease grant 300") => self.lease = id,
-            (Some(id), "member list") => self.member = id,
-            _ => {}
-        }
-    }
-}
-
-/// Returns whether this line prints an ID that later lines use.
-fn prints_needed_id(line: &CtlLine) -> bool {
-    matches!(line.arguments, "lease grant 300" | "member list")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 mod text;
 
 use std::path::Path;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -12,8 +13,10 @@ use programs::transcript::script::{self, Section};
 use programs::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide};
 use proto::etcdserverpb::MemberListRequest;
 use services::etcdserverpb::cluster_client::ClusterClient;
+use tokio::runtime::Handle;
+use tokio::task::block_in_place;
 
-use crate::process::{Member, dial};
+use crate::process::{Member, dial, list_leases};
 
 /// Parses the etcdctl script that is embedded in this crate.
 ///
@@ -62,12 +65,24 @@ async fn transcript_side(member: &Member, folder: std::path::PathBuf) -> Result<
         member_id: header.member_id,
         client_url: member.client_url().to_owned(),
         peer_url: own.peer_urls.into_iter().next().context("a member without a peer URL")?,
+        leases: Vec::new(),
     };
     let environment = vec![
         ("HOME".to_owned(), folder.display().to_string()),
         ("ETCDCTL_ENDPOINTS".to_owned(), member.client_url().replace("http://", "")),
     ];
-    let comparable: Comparable = Box::new(move |line, output| own.normalize(line, output));
+    let own = Mutex::new(own);
+    let comparable: Comparable = Box::new(move |line, output| {
+        let mut own = own.lock().expect("no comparison has panicked");
+        // A candidate's key ends in the ID of its lease, which outlives the killed command. If the
+        // request fails, the ID is not masked, and the line is reported.
+        if line.words.first().is_some_and(|command| command == "elect") {
+            let leases =
+                block_in_place(|| Handle::current().block_on(list_leases(&own.client_url)));
+            own.leases.extend(leases.unwrap_or_default());
+        }
+        own.normalize(line, output)
+    });
     Ok(TranscriptSide::new(folder, environment, comparable))
 }
 

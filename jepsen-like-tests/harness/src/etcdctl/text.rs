@@ -11,6 +11,8 @@ pub(super) struct MemberSpecifics {
     pub(super) member_id: u64,
     pub(super) client_url: String,
     pub(super) peer_url: String,
+    /// The leases that the member had after an `elect` command.
+    pub(super) leases: Vec<u64>,
 }
 
 /// The JSON fields whose numeric values are server-specific.
@@ -40,7 +42,8 @@ impl MemberSpecifics {
             let text = mask_server_numbers(&self.mask_ids_and_urls(&mask_log_line(text)));
             let text = if grants { mask_number(&text, "ID") } else { text };
             let text = if identifies { self.widen_border(&text) } else { text };
-            let words = text.split_whitespace().map(mask_word).collect::<Vec<_>>().join(" ");
+            let words = text.split_whitespace().map(|word| mask_word(&self.leases, word));
+            let words = words.collect::<Vec<_>>().join(" ");
             if measures { mask_all_numbers(&words) } else { words }
         });
         lines.collect()
@@ -98,14 +101,13 @@ fn mask_number(text: &str, name: &str) -> String {
 }
 
 /// Masks one word if it is a duration, or a key that ends in a session's lease ID.
-fn mask_word(word: &str) -> String {
+fn mask_word(leases: &[u64], word: &str) -> String {
     let bare = word.trim_matches(['(', ')', ',', '.', '"', ':', '|']);
     let number = bare.trim_end_matches(|unit: char| unit.is_alphabetic());
     let unit = &bare[number.len()..];
     let is_number = number.parse::<f64>().is_ok();
     if let Some((name, lease)) = bare.rsplit_once('/')
-        && lease.len() >= 14
-        && lease.bytes().all(|digit| digit.is_ascii_hexdigit())
+        && leases.iter().any(|id| format!("{id:x}") == lease)
     {
         return word.replace(bare, &format!("{name}/<lease>"));
     }
@@ -161,6 +163,7 @@ mod tests {
             member_id: 0x8e9e_05c5_2164_694d,
             client_url: "http://127.0.0.1:2379".to_owned(),
             peer_url: "http://127.0.0.1:2380".to_owned(),
+            leases: vec![0x43bd_a1fe_e750_e38e, 0xa1fe_e750_e38e],
         };
         let line = |words: &str| ScriptLine {
             words: words.split(' ').map(str::to_owned).collect(),
@@ -190,6 +193,8 @@ mod tests {
             ),
             ("put a", "OK", "OK"),
             ("elect e", "e/43bda1fee750e38e", "e/<lease>"),
+            ("elect e", "e/a1fee750e38e", "e/<lease>"),
+            ("elect e", "e/53bda1fee750e38e", "e/53bda1fee750e38e"),
             ("lease grant 5 -w json", "{\"ID\":123,\"ttl\":5}", "{\"ID\":<n>,\"ttl\":5}"),
         ] {
             assert_eq!(own.normalize(&line(words), output), [masked], "{words}");
@@ -203,6 +208,7 @@ mod tests {
             member_id,
             client_url: "http://127.0.0.1:2379".to_owned(),
             peer_url: "http://127.0.0.1:2380".to_owned(),
+            leases: Vec::new(),
         };
         let (short, whole) = (own(0x0e9e_05c5_2164_694d), own(0x8e9e_05c5_2164_694d));
         let row = |width: usize| format!("┌{}┬─────────┐", "─".repeat(width));

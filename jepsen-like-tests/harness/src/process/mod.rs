@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use programs::Process;
-use proto::etcdserverpb::{RangeRequest, StatusRequest, StatusResponse};
+use proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest, StatusRequest, StatusResponse};
 use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
+use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::{Channel, Endpoint};
 
@@ -223,6 +224,12 @@ pub(crate) async fn serves_reads(url: &str) -> bool {
         tonic::Request::new(RangeRequest { key: "ready".into(), ..RangeRequest::default() });
     request.set_timeout(Duration::from_secs(2));
     KvClient::new(channel).range(request).await.is_ok()
+}
+
+/// Returns the IDs of the leases of the server at `url`.
+pub(crate) async fn list_leases(url: &str) -> Result<Vec<u64>> {
+    let list = LeaseClient::new(dial(url).await?).lease_leases(LeaseLeasesRequest {}).await?;
+    Ok(list.get_ref().leases.iter().map(|lease| lease.id.cast_unsigned()).collect())
 }
 
 /// Opens a gRPC connection to a client URL.
