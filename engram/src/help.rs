@@ -3,7 +3,8 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
-use server::config::{mask_urls, nearest};
+use clap::error::ContextValue;
+use server::config::{mask_url_value, mask_urls, nearest};
 use server::version::{ENGRAM_VERSION, ETCD_VERSION};
 
 use crate::logging;
@@ -119,6 +120,19 @@ pub(crate) fn print_error(text: &str) {
         // A failed write to standard error cannot be reported.
         drop(std::io::stderr().write_all(line.as_bytes()));
     }
+}
+
+/// Prints the help or the error of a command line, without the credentials of a URL that the error
+/// quotes, and exits.
+pub(crate) fn exit_with_usage(mut error: clap::Error) -> ! {
+    let quoted = error.context().filter_map(|(kind, value)| match value {
+        ContextValue::String(text) => Some((kind, mask_url_value(text))),
+        _ => None,
+    });
+    for (kind, text) in quoted.collect::<Vec<_>>() {
+        error.insert(kind, ContextValue::String(text));
+    }
+    error.exit()
 }
 
 /// Prints a command's error, if any, and returns its exit code.

@@ -40,16 +40,15 @@ pub(crate) enum BackupCommand {
 
 /// Runs a subcommand of `engram backup`.
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
-    help::finish(
-        match BackupCommand::parse_from(["engram backup".into()].into_iter().chain(args)) {
-            BackupCommand::Keygen { file } => generate_key(&file),
-            BackupCommand::List { archive, verify, key_file } => {
-                point::open_archive(&archive, key_file.as_deref(), &std::env::temp_dir())
-                    .and_then(|it| list(&it, verify))
-            }
-            BackupCommand::Restore(command) => command.run(),
-        },
-    )
+    let command = BackupCommand::try_parse_from(["engram backup".into()].into_iter().chain(args));
+    help::finish(match command.unwrap_or_else(|error| help::exit_with_usage(error)) {
+        BackupCommand::Keygen { file } => generate_key(&file),
+        BackupCommand::List { archive, verify, key_file } => {
+            point::open_archive(&archive, key_file.as_deref(), &std::env::temp_dir())
+                .and_then(|it| list(&it, verify))
+        }
+        BackupCommand::Restore(command) => command.run(),
+    })
 }
 
 fn generate_key(file: &Path) -> Result<()> {

@@ -218,7 +218,8 @@ fn save_identity(folder: &ServerFolder, grant: &JoinGrant) -> std::io::Result<()
 
 /// Returns the `host:port` of a URL.
 fn parse_server_url(text: &str) -> Result<String> {
-    let url = text.trim().to_lowercase().parse::<Uri>().ok();
+    let url =
+        server::config::guard_credentials("url", text.trim())?.to_lowercase().parse::<Uri>().ok();
     let url = url.filter(|url| url.scheme_str() == Some("https") && url.path() == "/");
     let address = url.and_then(|url| Some(format!("{}:{}", url.host()?, url.port_u16()?)));
     address.context("a URL with a port, such as https://192.0.2.1:6443")

@@ -80,7 +80,9 @@ enum ClusterAction {
 /// Runs a subcommand of `engram cluster`.
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args = std::iter::once(OsString::from("engram cluster")).chain(args);
-    let matches = ClusterCommand::command().get_matches_from(args);
+    let matches = ClusterCommand::command()
+        .try_get_matches_from(args)
+        .unwrap_or_else(|error| help::exit_with_usage(error));
     let Err(error) = component::block_on("cluster", Box::pin(execute(&matches))) else {
         return ExitCode::SUCCESS;
     };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
-use server::config::{mask_value, nearest};
+use server::config::{guard_credentials, mask_url_value, mask_value, nearest};
 
 /// The way in which Engram treats a flag of a Kubernetes component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,7 +83,7 @@ impl GivenFlags {
                 continue;
             }
             let stripped = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
-            let Some(arg) = stripped else { bail!("{arg:?} is not a flag") };
+            let Some(arg) = stripped else { bail!("{:?} is not a flag", mask_url_value(arg)) };
             let (name, value) = match arg.split_once('=') {
                 Some((name, value)) => (name, Some(value.to_owned())),
                 None => match arg.strip_prefix('v').filter(|level| level.parse::<u32>().is_ok()) {
@@ -123,12 +123,17 @@ impl GivenFlags {
             },
         };
         match flag.treatment {
-            Treatment::Honoured(_) => self.values.entry(name).or_default().push(value),
+            Treatment::Honoured(_) => {
+                let value =
+                    guard_credentials(name, &value).map_err(|it| anyhow!("--{name}: {it}"))?;
+                self.values.entry(name).or_default().push(value);
+            }
             Treatment::Ignored(reason) => {
                 self.warnings.push(format!("--{name} has no effect: {reason}"));
             }
             Treatment::NotEnforced { consequence, harmless } => {
                 if !value.is_empty() && value != harmless {
+                    let value = mask_value(name, &value);
                     self.warnings.push(format!("--{name}={value} is NOT ENFORCED: {consequence}"));
                 }
                 self.values.entry(name).or_default().push(value);

@@ -42,7 +42,7 @@ pub(crate) fn run(
     let name = OsString::from("engram dev");
     let mut options = match Options::try_parse_from(std::iter::once(name).chain(args)) {
         Ok(options) => options,
-        Err(error) => error.exit(),
+        Err(error) => help::exit_with_usage(error),
     };
     help::finish(check_and_run(&mut options, find_encryption))
 }

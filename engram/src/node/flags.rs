@@ -174,9 +174,9 @@ pub(super) fn remove_flags(args: &[OsString], names: &[&str]) -> Vec<OsString> {
 }
 
 fn parse_server_url(text: &str) -> Result<String> {
-    let url = text.trim_end_matches('/');
+    let url = server::config::guard_credentials("join", text.trim_end_matches('/'))?;
     ensure!(url.starts_with("https://"), "a URL such as https://192.0.2.1:6443");
-    Ok(url.to_owned())
+    Ok(url)
 }
 
 fn parse_node_addresses(text: &str) -> Result<NodeAddresses> {

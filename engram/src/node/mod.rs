@@ -53,7 +53,8 @@ pub(crate) use network::route_to_pods;
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let name = OsString::from("engram node");
     let args: Vec<OsString> = args.collect();
-    let command = NodeCommand::parse_from(std::iter::once(name).chain(args.clone()));
+    let command = NodeCommand::try_parse_from(std::iter::once(name).chain(args.clone()))
+        .unwrap_or_else(|error| help::exit_with_usage(error));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime
         .context("cannot start")

@@ -86,7 +86,8 @@ struct UndeleteFlags {
 
 /// Runs a subcommand of `engram past`.
 pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
-    let command = PastCommand::parse_from(["engram past".into()].into_iter().chain(args));
+    let command = PastCommand::try_parse_from(["engram past".into()].into_iter().chain(args))
+        .unwrap_or_else(|error| help::exit_with_usage(error));
     help::finish(component::block_on("past", async {
         let mut config = UserConfig::read(command.kubeconfig.as_deref(), command.context)
             .await

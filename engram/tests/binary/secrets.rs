@@ -31,6 +31,33 @@ async fn pages_and_log_of_a_member_mask_its_passwords() {
 }
 
 #[tokio::test]
+async fn startup_errors_show_no_password_of_a_url() {
+    let shell = Shell::new();
+    let mut shown = Vec::new();
+    for line in [
+        "server --listen-client-urls=http://URL",
+        "apiserver http://URL",
+        "apiserver --etcd-servers=ftp://URL --etcd-servers-overrides=/a#http://URL",
+        "apiserver --etcd-servers=ftp://a --oidc-client-id=a --oidc-issuer-url=http://URL",
+        "node --join http://URL",
+        "cluster join http://URL --data-dir=server --token=a",
+        "cluster status http://URL",
+        "dev http://URL",
+        "backup http://URL",
+        "backup list s3://id:/URL",
+        "past http://URL",
+    ] {
+        for password in ["hunter", "1/hunter", "hunter,hunter", "a\"hunter"] {
+            let url = format!("ann:{password}@127.0.0.1:1");
+            let (is_ok, text) = shell.run(&line.replace("URL", &url)).await;
+            assert!(!is_ok, "{line}: {text}");
+            shown.extend(text.contains("hunter").then_some(text));
+        }
+    }
+    assert!(shown.is_empty(), "{shown:#?}");
+}
+
+#[tokio::test]
 async fn joined_server_keeps_its_token_neither_in_its_arguments_nor_in_its_environment() {
     let [first] = start_cluster("--store-only").await;
     let token = first.ok("token server").await.trim().to_owned();

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use archive::{ArchiveError, ArchiveSettings, ArchiveUrl, PublicKeys};
 
-use super::ConfigError;
 use super::values::Values;
+use super::{ConfigError, guard_credentials};
 
 const SIZE_BYTES_MIN: u64 = 1 << 20;
 
@@ -67,7 +67,8 @@ fn parse<T: FromStr<Err = ArchiveError>>(
     values: &Values<'_>,
     name: &str,
 ) -> Result<T, ConfigError> {
-    values.text(name).parse().map_err(|error| invalid(name, error))
+    let text = guard_credentials(name, values.text(name)).map_err(|error| invalid(name, error))?;
+    text.parse().map_err(|error| invalid(name, error))
 }
 
 fn invalid(name: &str, reason: impl std::fmt::Display) -> ConfigError {

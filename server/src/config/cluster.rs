@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::urls::hide_credentials;
 use super::values::Values;
 use super::{ConfigError, Endpoint, discovery};
 
@@ -34,6 +35,10 @@ pub struct InitialCluster {
 impl InitialCluster {
     /// Parses `name=url,name=url…`. As in etcd, a repeated name adds URLs to the same member.
     pub fn read(given: &str) -> Result<Self, ConfigError> {
+        Self::parse(given).map_err(|error| hide_credentials(given, error))
+    }
+
+    fn parse(given: &str) -> Result<Self, ConfigError> {
         let mut by_name: BTreeMap<String, Vec<Endpoint>> = BTreeMap::new();
         for part in given.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (name, url) = part.split_once('=').unwrap_or((part, ""));

@@ -33,9 +33,10 @@ impl FollowFlags {
             }
         }
         // Credentials in an endpoint are never sent, but reports on the source would quote them.
-        let endpoints = values.list("follow").iter().map(|it| mask_value("follow", it)).collect();
+        let endpoints = mask_value("follow", values.text("follow"));
+        let endpoints = endpoints.split(',').map(str::trim).filter(|it| !it.is_empty());
         let flags = Self {
-            endpoints,
+            endpoints: endpoints.map(str::to_owned).collect(),
             tls_files: ["follow-cacert", "follow-cert", "follow-key"].map(|name| values.path(name)),
             login: values
                 .path("follow-password-file")

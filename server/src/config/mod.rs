@@ -48,7 +48,9 @@ pub use limits::StoreLimits;
 pub use logs::{LogFormat, LogRotation};
 pub use parse::{FlagValues, ValueSource, parse};
 pub use resolve::{Resolution, resolve};
-pub use secrets::{SECRET_MASK, mask_command_line, mask_urls, mask_value};
+pub use secrets::{
+    SECRET_MASK, guard_credentials, mask_command_line, mask_url_value, mask_urls, mask_value,
+};
 pub use server_config::{MetricsDetail, ServerConfig, SocketOptions};
 pub use spans::{SAMPLES_OF, SpanSettings};
 pub use text::nearest;

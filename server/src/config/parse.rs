@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use go_text::duration;
 
-use super::secrets::mask_value;
+use super::secrets::{mask_url_value, mask_value};
 use super::text::{NumberProblem, go_bool, go_integer, nearest};
 use super::{ConfigError, FLAGS, Flag, FlagKind};
 
@@ -118,7 +118,7 @@ pub(super) fn config_file<'a>(
 }
 
 fn not_a_flag(word: &str) -> ConfigError {
-    ConfigError::unusable(format!("{word:?} is not a valid flag"))
+    ConfigError::unusable(format!("{:?} is not a valid flag", mask_url_value(word)))
 }
 
 /// The prefix of many flags up to etcd 3.6. Tools that launch etcd still pass these flags.
@@ -197,6 +197,7 @@ pub(super) fn normalize_value(
 
 fn check_value(flag: &Flag, value: &str, place: &str) -> Result<(), ConfigError> {
     let bad = |reason: String| {
+        let value = mask_value(flag.name, value);
         Err(ConfigError::new(format!("invalid value {value:?} for {place}: {reason}")))
     };
     match flag.kind {

@@ -1,8 +1,10 @@
 //! Parses `--enable-distributed-tracing` and its related flags, with etcd's checks and messages.
 //! Must not know: OpenTelemetry, sockets.
 
-use super::ConfigError;
 use super::values::Values;
+use super::{ConfigError, mask_value};
+
+const ADDRESS: &str = "distributed-tracing-address";
 
 /// The denominator of the sampling rate: `samples` out of this many calls are traced.
 pub const SAMPLES_OF: u32 = 1_000_000;
@@ -43,7 +45,7 @@ pub(super) fn read(values: &Values<'_>) -> Result<Option<SpanSettings>, ConfigEr
     let samples = samples.ok_or_else(|| wrong(&format!("less than {SAMPLES_OF}")))?;
     let text = |name: &str| values.text(name).to_owned();
     Ok(Some(SpanSettings {
-        address: text("distributed-tracing-address"),
+        address: mask_value(ADDRESS, values.text(ADDRESS)),
         service_name: text("distributed-tracing-service-name"),
         instance_id: Some(text("distributed-tracing-instance-id")).filter(|id| !id.is_empty()),
         samples,

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use super::ConfigError;
+use super::{ConfigError, mask_url_value};
 
 /// The scheme of a URL, which selects the transport and whether TLS is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +42,10 @@ impl fmt::Display for Endpoint {
 impl Endpoint {
     /// Parses one URL. *Errors*: the URL is invalid; the messages are etcd's.
     pub fn read(given: &str) -> Result<Self, ConfigError> {
+        Self::parse(given).map_err(|error| hide_credentials(given, error))
+    }
+
+    fn parse(given: &str) -> Result<Self, ConfigError> {
         let text = given.trim();
         let (scheme, rest) = split_scheme(text)?;
         if matches!(scheme, Scheme::Unix | Scheme::Unixs) {
@@ -61,7 +65,8 @@ impl Endpoint {
 
     /// Parses a comma-separated list of URLs and sorts it, as etcd does.
     pub(crate) fn read_list(given: &str) -> Result<Vec<Self>, ConfigError> {
-        let mut all = given.split(',').map(Endpoint::read).collect::<Result<Vec<_>, _>>()?;
+        let all = given.split(',').map(Endpoint::parse).collect::<Result<Vec<_>, _>>();
+        let mut all = all.map_err(|error| hide_credentials(given, error))?;
         all.sort();
         Ok(all)
     }
@@ -106,6 +111,19 @@ impl Endpoint {
             true => format!("[{}]:{}", self.host, self.port),
             false => format!("{}:{}", self.host, self.port),
         }
+    }
+}
+
+/// Replaces the error about a value that has credentials. The parser may have taken a part of a
+/// password for a port, a path or another URL, and quoted it.
+pub(super) fn hide_credentials(given: &str, error: ConfigError) -> ConfigError {
+    let masked = mask_url_value(given);
+    if masked == given {
+        return error;
+    }
+    ConfigError {
+        text: format!("URL must not contain a user name or a password: {masked}"),
+        ..error
     }
 }
 
@@ -164,8 +182,6 @@ fn split_host_port<'a>(authority: &'a str, text: &str) -> Result<(&'a str, u16),
     }
     let number = port.parse::<u32>().ok().filter(|_| port.chars().all(|c| c.is_ascii_digit()));
     let number = number.ok_or_else(|| {
-        // The supposed port may be the start of a password.
-        let port = if text.contains('@') { super::SECRET_MASK } else { port };
         unparsable(text, &format!("invalid port {:?} after host", format!(":{port}")))
     })?;
     let number = u16::try_from(number)
