@@ -18,7 +18,8 @@ thread_local! {
 pub(crate) fn collect_warnings() {
     static INSTALLED: Once = Once::new();
     INSTALLED.call_once(|| {
-        tracing::subscriber::set_global_default(Collector).expect("there is no other subscriber");
+        tracing::subscriber::set_global_default(WarningSubscriber)
+            .expect("there is no other subscriber");
         tracing::callsite::rebuild_interest_cache();
     });
     WARNINGS.set(Some(Vec::new()));
@@ -30,9 +31,9 @@ pub(crate) fn warnings_with(text: &str) -> Vec<String> {
     all.into_iter().filter(|line| line.contains(text)).collect()
 }
 
-struct Collector;
+struct WarningSubscriber;
 
-impl Subscriber for Collector {
+impl Subscriber for WarningSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         let is_own = metadata.target().starts_with("engram_raft");
         is_own && metadata.is_event() && *metadata.level() == Level::WARN
