@@ -100,6 +100,55 @@ async fn removed_member_that_forces_a_new_cluster_cannot_remove_the_others() {
     }
 }
 
+/// Returns a stopped cluster whose second and third member have removed the first, and then added
+/// a member if `adds_member` is set.
+async fn after_the_removal_of_the_first_member(adds_member: bool) -> TestCluster {
+    let mut cluster = without_the_first_member().await;
+    let remove = MemberChange::Remove { id: cluster.nodes[0].id };
+    cluster.consensus(cluster.leader().await).change_members(remove).await.expect("removed");
+    sleep_virtual(A_WHILE).await;
+    if adds_member {
+        add_voter(&mut cluster).await;
+    }
+    kill_all(&mut cluster).await;
+    cluster.network.restore_all_links();
+    cluster
+}
+
+/// Starts a member without a quorum, and returns whether it takes itself for removed. Its flags
+/// list the peer URL of `leader`, as they do if that member has the machine of a former member.
+async fn believes_its_removal(cluster: &mut TestCluster, number: usize, leader: usize) -> bool {
+    let id = cluster.nodes[leader].id;
+    cluster.consensus(cluster.leader().await).transfer_leader(Some(id)).await.expect("moved");
+    let listed = cluster.nodes[leader].config.this_member().expect("listed").clone();
+    cluster.nodes[number].config.initial_cluster.push(listed);
+    cluster.start(number).await.expect("it starts");
+    sleep_virtual(A_WHILE).await;
+    assert!(cluster.consensus(leader).leadership().is_leader);
+    cluster.consensus(number).removed().now_or_never().is_some()
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_a_removed_member_added_to_its_forced_cluster_cannot_remove_the_others() {
+    let mut cluster = after_the_removal_of_the_first_member(false).await;
+    assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
+    let added = add_voter(&mut cluster).await;
+    assert!(!believes_its_removal(&mut cluster, 1, added).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_the_former_members_added_cannot_remove_the_forced_member() {
+    let mut cluster = after_the_removal_of_the_first_member(true).await;
+    assert_eq!(size_after_start_with_flag(&mut cluster).await, 1);
+    add_voter(&mut cluster).await;
+    kill_all(&mut cluster).await;
+    for former in [1, 2, 3] {
+        cluster.start(former).await.expect("it starts");
+    }
+    sleep_virtual(A_WHILE).await;
+    assert!(!believes_its_removal(&mut cluster, 0, 3).await);
+}
+
 #[tokio::test(start_paused = true)]
 async fn former_majority_that_still_runs_does_not_overwrite_a_forced_cluster() {
     let mut cluster = without_the_first_member().await;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer::{HelloRequest, HelloResponse, PeerHeader};
+use proto::peer::{HelloRequest, HelloResponse, PeerHeader, PeerMember};
 use store::MemberId;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
@@ -126,9 +126,16 @@ async fn is_removed(core: &Core) -> bool {
 }
 
 /// Returns whether a response comes from this member's cluster, as far as it knows.
+///
+/// `--force-new-cluster` leaves two clusters with one ID. If each has removed the members of the
+/// other, each can report such a removal, also through members that it has added since. Only a
+/// member that both lists name shows that the responder continues this member's cluster.
 fn is_own_cluster(core: &Core, response: &HelloResponse) -> bool {
-    core.identity.recognize(response) != Recognition::Foreign
-        && !is_former_member(core, MemberId(response.member_id))
+    let stored = Arc::clone(&core.metrics.borrow_watched().membership_config);
+    let is_shared = |member: &PeerMember| stored.get_node(&member.member_id).is_some();
+    let has_shared_member = response.members.iter().any(is_shared);
+    (has_shared_member || stored.nodes().next().is_none())
+        && core.identity.recognize(response) != Recognition::Foreign
 }
 
 /// Records this member's removal if a response to another call proves it.
@@ -147,17 +154,13 @@ pub(crate) fn is_former_member(core: &Core, member: MemberId) -> bool {
 fn proves_removal(core: &Core, response: &HelloResponse) -> bool {
     let own = core.identity.member_id().0;
     let is_missing = response.members.iter().all(|member| member.member_id != own);
-    // A former member that was started with `--force-new-cluster` has removed all others.
-    if is_former_member(core, MemberId(response.member_id)) {
-        return false;
-    }
     if !(response.leads && response.members_committed && is_missing) {
         return false;
     }
     // A founder that was wiped or rolled back also leads a cluster with this ID and without this
     // member, so the member list is not enough.
     match (core.identity.recognize(response), response.asker_was_removed) {
-        (Recognition::Foreign, _) => false,
+        _ if !is_own_cluster(core, response) => false,
         (_, Some(true)) => true,
         // Compat: release 0.3.0 does not name removed members.
         (Recognition::Known, None) => true,
