@@ -65,10 +65,13 @@ pub fn guard_credentials(name: &str, value: &str) -> Result<String, ConfigError>
     }
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~%!$&'()*+,;=:@".contains(it);
     let is_ambiguous = |credentials: Range<usize>| {
-        let has_scheme = value[..credentials.start].ends_with("://");
-        value[credentials].split_once(':').is_some_and(|(user, password)| {
-            !user.contains('/') && (!has_scheme || !password.chars().all(is_plain))
-        })
+        let before = &value[..credentials.start];
+        let Some((user, password)) = value[credentials].split_once(':') else { return false };
+        // `https://host:6443/a@b` is a valid URL without credentials.
+        let has_port = (before.ends_with("http://") || before.ends_with("https://"))
+            && password.split_once('/').is_some_and(|(port, _)| port.parse::<u16>().is_ok());
+        let is_clear = before.ends_with("://") && password.chars().all(is_plain);
+        !(user.contains('/') || has_port || is_clear)
     };
     if takes_urls(&name) && find_credentials(&name, value).into_iter().any(is_ambiguous) {
         return Err(ConfigError::unusable(format!(
@@ -322,6 +325,7 @@ mod tests {
         for (name, value) in [
             ("master", "https://ann:p%2F,@a:1"),
             ("master", "https://a/b:c@d"),
+            ("oidc-issuer-url", "https://a:8443/tenant@b"),
             ("service-account-issuer", "ann@example.com"),
             ("backup-url", "/backups/a:b c@d"),
             ("etcd-servers", "unix:///a@b,a:1,https://b"),
