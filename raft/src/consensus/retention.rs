@@ -177,7 +177,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         join.update(&core, cut_index(applied.index, &growth, &core.config.retention, false));
         let retention = &current_retention(&core, &join);
         saves_space = must_save_space(&core, saves_space);
-        core.log.set_saving_space(saves_space);
+        core.log.set_saving_space(saves_space || !core.space.is_measured());
         let reuse_cut = if saves_space { cut_for_reuse(&core).min(applied.index) } else { 0 };
         purge_log(&core, &growth, retention, reuse_cut).await;
         let state_bytes = core.reader.sizes().in_use_bytes;

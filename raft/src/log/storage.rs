@@ -146,6 +146,8 @@ pub fn open(
     drive: Drive,
 ) -> Result<(RaftLog, RunningLog), LogError> {
     let (log, driver, _torn) = Log::open(files, owner, limits, start)?;
+    // The disk has not been measured yet, and may have no space for a spare segment.
+    log.set_saving_space(true);
     let latency = Arc::new(SyncLatency::default());
     let blocking = match drive {
         Drive::Thread => BlockingRunner::Threads,

@@ -110,6 +110,10 @@ impl SpaceLedger {
         state.rejected_bytes.take_if(|bytes| rules::stores(budget, UNLIMITED, true, *bytes));
     }
 
+    pub(crate) fn is_measured(&self) -> bool {
+        self.state.lock().own.is_some()
+    }
+
     pub(crate) fn is_short(&self) -> bool {
         self.is_short_after(0)
     }

@@ -146,3 +146,22 @@ async fn spare_segment_is_created_again_only_once_it_would_not_make_the_member_s
         assert_eq!(has_spare, expected, "with a budget of {growth_bytes}: {names:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn start_creates_no_spare_segment_before_the_disk_is_measured() {
+    let mut cluster = TestCluster::started(1).await;
+    cluster.kill(0).await;
+    cluster.nodes[0].sync_takes = Duration::ZERO;
+    cluster.start(0).await.expect("the member starts again");
+    let files = cluster.nodes[0].files.clone();
+    let has_spare = || files.list().expect("a list").iter().any(|name| name.starts_with("spare-"));
+    cluster.put(cluster.leader().await, "key", "value").await.expect("accepted");
+    for _ in 0..100 {
+        assert!(!has_spare());
+        sleep_virtual(Duration::from_millis(10)).await;
+    }
+    cluster.consensus(0).set_disk_budget(DiskBudget::UNLIMITED);
+    sleep_virtual(Duration::from_secs(1)).await;
+    cluster.put(0, "key", "value").await.expect("accepted");
+    eventually("a spare segment", || has_spare().then_some(())).await;
+}
