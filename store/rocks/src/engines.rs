@@ -22,6 +22,8 @@ use crate::options::{Existence, RocksOptions};
 const POINTER: &str = "CURRENT";
 /// The directory next to the generations into which a checkpoint is received.
 const RECEIVING: &str = "receiving";
+/// The space for the files that RocksDB writes when it opens a database.
+const OPEN_BYTES: u64 = 4 << 20;
 
 /// The generations of a member's RocksDB database. Clones share the same generations.
 #[derive(Clone)]
@@ -101,9 +103,7 @@ impl Engines for RocksEngines {
         }
         let guard = Arc::new(());
         *receiving = Arc::downgrade(&guard);
-        if let Some(reserve) = self.shared.reserve.get() {
-            reserve.make_available(self.shared.options.write_buffer_bytes as u64);
-        }
+        self.shared.draw_on_reserve(0);
         let directory = self.shared.root.join(RECEIVING);
         files::remove_directory(&directory)?;
         files::create_directory(&directory)?;
@@ -119,6 +119,10 @@ impl Engines for RocksEngines {
 impl EnginesState {
     fn directory(&self, generation: u64) -> PathBuf {
         self.root.join(generation.to_string())
+    }
+
+    fn draw_on_reserve(&self, bytes: u64) {
+        self.reserve.get().into_iter().for_each(|reserve| reserve.make_available(bytes));
     }
 
     fn open(&self, generation: u64, existence: Existence) -> Result<Rocks, StorageError> {
@@ -234,6 +238,7 @@ impl CheckpointSink for RocksSink {
             return Err(StorageError::Received(format!("unacceptable file name {name:?}")));
         }
         self.synced = None;
+        self.shared.draw_on_reserve(bytes.len() as u64);
         let path = self.directory.join(name);
         OpenOptions::new()
             .create(true)
@@ -263,6 +268,7 @@ impl CheckpointSink for RocksSink {
         expected: &[CheckpointFile],
     ) -> Result<Arc<dyn Engine>, StorageError> {
         self.verify_and_sync(expected)?;
+        self.shared.draw_on_reserve(OPEN_BYTES);
         let engine = self.shared.install(&self.directory)?;
         Ok(engine)
     }

@@ -1,14 +1,16 @@
 //! Tests that the sender and the receiver of a checkpoint both find a flipped bit in its tables,
-//! and that the receiver keeps its state.
+//! that the receiver keeps its state, and that it has the disk space for a sound checkpoint.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use engram_store_rocks::{RocksEngines, RocksOptions};
 use proto::etcdserverpb::PutRequest;
 use proto::log::{Batch, Command, command};
 use store::engine::{Checkpoint, CheckpointSink, Engines};
-use store::{LogId, ResponseMode, StorageError, Store, StoreOptions, verify_state};
+use store::{DiskReserve, LogId, ResponseMode, StorageError, Store, StoreOptions, verify_state};
 use tempfile::TempDir;
 
 /// A member's state. Order: the database is closed before its directory is deleted.
@@ -154,4 +156,45 @@ fn checkpoint_of_a_manifest_that_seems_torn_does_not_pass_for_an_older_state() {
 fn member_that_cannot_create_a_checkpoint_from_its_files_records_the_damage() {
     assert_checkpoint_finds(".sst", |path| fs::remove_file(path).expect("removed"));
     assert_checkpoint_finds("MANIFEST", |path| flip_in_last_flush(path, 6, 4));
+}
+
+/// A reserve on a full disk, which holds only the bytes that were requested for its directory.
+#[derive(Debug)]
+struct ExactReserve {
+    directory: TempDir,
+    capacity_bytes: AtomicU64,
+}
+
+impl DiskReserve for ExactReserve {
+    fn make_available(&self, bytes: u64) {
+        self.capacity_bytes.fetch_max(used_bytes(self.directory.path()) + bytes, Ordering::Relaxed);
+    }
+}
+
+fn used_bytes(path: &Path) -> u64 {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flatten().map(|entry| used_bytes(&entry.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |file| file.len()),
+    }
+}
+
+#[test]
+fn reserve_makes_space_for_every_part_of_a_checkpoint_and_for_its_install() {
+    let sender = Member::with_entries(20);
+    let checkpoint = sender.checkpoint();
+    let directory = TempDir::new().expect("a temporary directory");
+    let reserve = Arc::new(ExactReserve { directory, capacity_bytes: AtomicU64::new(0) });
+    let root = reserve.directory.path();
+    let options = RocksOptions { write_buffer_bytes: 64 << 10, ..RocksOptions::default() };
+    let engines =
+        RocksEngines::new(root.to_owned(), options).with_reserve(Arc::clone(&reserve) as _);
+    let fits = || used_bytes(root) <= reserve.capacity_bytes.load(Ordering::Relaxed);
+    let mut sink = engines.receive().expect("receives");
+    for file in checkpoint.files() {
+        let bytes = checkpoint.read(&file.name, 0, usize::MAX).expect("read");
+        sink.write(&file.name, 0, &bytes).expect("written");
+        assert!(fits(), "{}", file.name);
+    }
+    let _installed = sink.finish(checkpoint.files()).expect("installed");
+    assert!(fits());
 }
