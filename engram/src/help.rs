@@ -96,6 +96,7 @@ pub(crate) fn report_unknown_command(command: &str) -> ExitCode {
     let hint = suggestion
         .map(|suggestion| format!("; did you mean `engram {suggestion}`?"))
         .unwrap_or_default();
+    let command = mask_url_value(command);
     print_error(&format!("`{command}` is not a command{hint}\n`engram help` lists them"));
     ExitCode::from(2)
 }

@@ -67,7 +67,7 @@ pub(crate) fn open_archive(url: &str, key_file: Option<&Path>, near: &Path) -> R
     }
     let near = std::path::absolute(near)?;
     let scratch = near.ancestors().find(|path| path.is_dir()).unwrap_or(&near);
-    let url = server::config::guard_credentials("url", url)?;
+    let url = server::config::guard_credentials("backup-url", url)?;
     Ok(Archive::open(&url.parse()?, read_private_keys(key_file)?, scratch.to_owned())?)
 }
 

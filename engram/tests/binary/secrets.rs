@@ -42,6 +42,7 @@ async fn startup_errors_show_no_password_of_a_url() {
         "node --join http://URL",
         "cluster join http://URL --data-dir=server --token=a",
         "cluster status http://URL",
+        "http://URL",
         "dev http://URL",
         "backup http://URL",
         "backup list s3://id:/URL",

@@ -23,8 +23,8 @@ const ENDPOINT_LISTS: [&str; 5] = [
     "follow",
 ];
 /// The last words of the names of the other flags that take URLs.
-const URL_WORDS: [&str; 9] =
-    ["cors", "endpoint", "issuer", "join", "master", "proxy", "uri", "url", "urls"];
+const URL_WORDS: [&str; 10] =
+    ["cors", "endpoint", "issuer", "join", "master", "proxy", "uri", "url", "urls", "whitelist"];
 
 /// Returns the value of a flag or of a log field, with its secret parts masked.
 pub fn mask_value(name: &str, value: &str) -> String {
@@ -60,20 +60,23 @@ pub fn mask_url_value(value: &str) -> String {
 /// *Errors*: a URL has a password that a parser could take for another part of the URL.
 pub fn guard_credentials(name: &str, value: &str) -> Result<String, ConfigError> {
     let name = normalize_name(name);
+    let found = if takes_urls(&name) { find_credentials(&name, value) } else { Vec::new() };
     if ENDPOINT_LISTS.contains(&name.as_str()) {
-        return Ok(mask_value(&name, value));
+        // The mask would replace a host that the list may mean to dial.
+        let hides_host = found.iter().any(|it| begins_with_host(value, it.clone()));
+        return Ok(if hides_host { value.to_owned() } else { mask_value(&name, value) });
     }
+    let is_folder = name == "backup-url";
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~%!$&'()*+,;=:@".contains(it);
     let is_ambiguous = |credentials: Range<usize>| {
-        let before = &value[..credentials.start];
-        let Some((user, password)) = value[credentials].split_once(':') else { return false };
-        // `https://host:6443/a@b` is a valid URL without credentials.
-        let has_port = (before.ends_with("http://") || before.ends_with("https://"))
-            && password.split_once('/').is_some_and(|(port, _)| port.parse::<u16>().is_ok());
-        let is_clear = before.ends_with("://") && password.chars().all(is_plain);
-        !(user.contains('/') || has_port || is_clear)
+        let has_scheme = value[..credentials.start].ends_with("://");
+        !begins_with_host(value, credentials.clone())
+            && value[credentials].split_once(':').is_some_and(|(user, password)| {
+                let is_clear = if has_scheme { password.chars().all(is_plain) } else { is_folder };
+                !user.contains('/') && !is_clear
+            })
     };
-    if takes_urls(&name) && find_credentials(&name, value).into_iter().any(is_ambiguous) {
+    if found.into_iter().any(is_ambiguous) {
         return Err(ConfigError::unusable(format!(
             "a URL with a password needs a scheme, and its punctuation must be percent-encoded: {}",
             mask_value(&name, value)
@@ -167,6 +170,17 @@ fn find_credentials(name: &str, list: &str) -> Vec<Range<usize>> {
         start = end + 1;
     }
     found
+}
+
+/// Returns whether supposed credentials are also a valid host with a path or with further URLs, as
+/// in `https://host:6443/a@b`.
+fn begins_with_host(list: &str, credentials: Range<usize>) -> bool {
+    let is_http = ["http://", "https://"].iter().any(|it| list[..credentials.start].ends_with(it));
+    let host = list[credentials].split_once(['/', ',']).map(|(host, _)| host);
+    let is_valid = |host: &str| {
+        host.ends_with(']') || host.rsplit_once(':').is_none_or(|it| it.1.parse::<u16>().is_ok())
+    };
+    is_http && host.is_some_and(is_valid)
 }
 
 /// Returns the position after the scheme of a URL, or 0. The name of a member or a resource may
@@ -329,6 +343,9 @@ mod tests {
             ("service-account-issuer", "ann@example.com"),
             ("backup-url", "/backups/a:b c@d"),
             ("etcd-servers", "unix:///a@b,a:1,https://b"),
+            ("etcd-servers", "http://a:1/x@b:2"),
+            ("etcd-servers", "http://a,ann:p@b:2"),
+            ("backup-url", "at-10:00@a"),
             ("name", "a:b/c@d"),
         ] {
             assert_eq!(guard_credentials(name, value).as_deref(), Ok(value));
