@@ -295,6 +295,35 @@ async fn removed_member_finds_a_leader_that_joined_after_it_stopped() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn member_that_is_removed_while_it_catches_up_detects_its_removal() {
+    let mut cluster = start_founder(false).await;
+    for _ in 0..30 {
+        cluster.put(0, "large", &"x".repeat(100_000)).await.expect("accepted");
+    }
+    let successor = add_voter(&mut cluster).await;
+    let (founder, id) = (cluster.nodes[0].id, cluster.nodes[successor].id);
+    cluster.consensus(0).transfer_leader(Some(id)).await.expect("handed over");
+    let leader = cluster.consensus(successor).clone();
+    leader.change_members(MemberChange::Remove { id: founder }).await.expect("removed");
+    cluster.kill(0).await;
+
+    let (joiner, peer_urls) = prepare_joining_member(&mut cluster);
+    let id = cluster.nodes[joiner].id;
+    cluster.nodes[joiner].config.initial_cluster.remove(0);
+    cluster.wire.throttle_log(id, 2 << 20);
+    leader.change_members(MemberChange::AddLearner { id, peer_urls }).await.expect("added");
+    cluster.start(joiner).await.expect("the member joins");
+    let listed = || Vec::from_iter(cluster.consensus(joiner).members().iter().map(|it| it.id));
+    eventually("the first entries", || (listed() == [founder]).then_some(())).await;
+    cluster.isolate(joiner);
+    leader.change_members(MemberChange::Remove { id }).await.expect("removed");
+    sleep_virtual(A_WHILE).await;
+    assert_eq!(listed(), [founder]);
+    cluster.network.restore_all_links();
+    eventually("removal", || is_removed(&cluster, joiner).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn member_detects_its_removal_by_a_leader_of_the_previous_release() {
     let cluster = grown_before_the_upgrade().await;
     let remove = MemberChange::Remove { id: cluster.nodes[2].id };
