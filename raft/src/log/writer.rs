@@ -137,10 +137,7 @@ impl LogWriter {
         new_salt: u32,
         recovered: &RecoveredLog<E>,
     ) -> io::Result<Self> {
-        let mut spares = Vec::new();
-        for name in files.list()?.into_iter().filter(|name| name.starts_with(SPARE_PREFIX)) {
-            files.remove(&name)?;
-        }
+        let mut spares = keep_one_spare(&*files, segment_bytes, recovered.end.is_some())?;
         for number in &recovered.beyond {
             files.remove(&segment_name(*number))?;
         }
@@ -174,7 +171,7 @@ impl LogWriter {
             older,
             last_indexes: state.last_indexes(),
             spares,
-            next_spare: 0,
+            next_spare: 1,
             preallocation: None,
         };
         // A crash may have left a segment without its leading copy of the vote and positions. Write
@@ -439,6 +436,31 @@ impl Drop for LogWriter {
 
 /// A placeholder entry type for records that carry no entry.
 enum Nothing {}
+
+/// Removes the spare segments of the previous process, except for one, which a full disk could not
+/// replace. Returns its new name, `spare-0`. A new log keeps no spare of another log.
+fn keep_one_spare(
+    files: &dyn LogFiles,
+    segment_bytes: u64,
+    log_exists: bool,
+) -> io::Result<Vec<String>> {
+    let mut kept = None;
+    for name in files.list()?.into_iter().filter(|name| name.starts_with(SPARE_PREFIX)) {
+        // A crash can have interrupted the preallocation.
+        if log_exists && kept.is_none() && files.open(&name)?.length_bytes()? == segment_bytes {
+            kept = Some(name);
+        } else {
+            files.remove(&name)?;
+        }
+    }
+    let Some(kept) = kept else { return Ok(Vec::new()) };
+    files.open(&kept)?.sync()?;
+    let name = format!("{SPARE_PREFIX}0");
+    if kept != name {
+        files.rename(&kept, &name)?;
+    }
+    Ok(vec![name])
+}
 
 impl Active {
     /// Reopens the last segment. Rewrites the data that is not known to be synced and erases a torn

@@ -165,3 +165,19 @@ async fn start_creates_no_spare_segment_before_the_disk_is_measured() {
     cluster.put(0, "key", "value").await.expect("accepted");
     eventually("a spare segment", || has_spare().then_some(())).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn start_keeps_the_second_file_of_the_log() {
+    let mut cluster = TestCluster::started(1).await;
+    cluster.consensus(0).set_disk_budget(DiskBudget::UNLIMITED);
+    sleep_virtual(Duration::from_secs(1)).await;
+    cluster.put(0, "key", "value").await.expect("accepted");
+    sleep_virtual(Duration::from_secs(1)).await;
+    for _ in 0..2 {
+        cluster.stop(0).await;
+        cluster.start(0).await.expect("the member starts again");
+        sleep_virtual(Duration::from_secs(1)).await;
+        let names = cluster.nodes[0].files.list().expect("a list");
+        assert_eq!(names.iter().filter(|it| it.starts_with("spare-")).count(), 1, "{names:?}");
+    }
+}
