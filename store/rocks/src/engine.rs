@@ -107,8 +107,8 @@ impl Rocks {
 
     /// Draws on the reserve for a flush, and for the compaction that may follow it.
     fn draw_on_reserve(&self) {
-        let bytes_max = self.options.write_buffer_bytes as u64 / 5 * 6;
-        self.reserve.iter().for_each(|it| it.make_available(bytes_max.min(2 * self.file_bytes())));
+        let bytes = || self.options.rewrite_bytes(self.file_bytes());
+        self.reserve.iter().for_each(|reserve| reserve.make_available(bytes()));
     }
 
     fn verify_files(&self) -> Result<(), StorageError> {

@@ -268,7 +268,9 @@ impl CheckpointSink for RocksSink {
         expected: &[CheckpointFile],
     ) -> Result<Arc<dyn Engine>, StorageError> {
         self.verify_and_sync(expected)?;
-        self.shared.draw_on_reserve(OPEN_BYTES);
+        // The checkpoint may need a compaction, which starts as soon as it is opened.
+        let file_bytes = expected.iter().map(|file| file.bytes).sum();
+        self.shared.draw_on_reserve(OPEN_BYTES.max(self.shared.options.rewrite_bytes(file_bytes)));
         let engine = self.shared.install(&self.directory)?;
         Ok(engine)
     }

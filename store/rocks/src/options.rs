@@ -26,6 +26,14 @@ pub struct RocksOptions {
     pub background_jobs: i32,
 }
 
+impl RocksOptions {
+    /// Returns the space that a flush and the compaction after it may need, in a database whose
+    /// files have this size.
+    pub(crate) fn rewrite_bytes(&self, file_bytes: u64) -> u64 {
+        (self.write_buffer_bytes as u64 / 5 * 6).min(2 * file_bytes)
+    }
+}
+
 impl Default for RocksOptions {
     fn default() -> Self {
         Self {

@@ -198,3 +198,21 @@ fn reserve_makes_space_for_every_part_of_a_checkpoint_and_for_its_install() {
     let _installed = sink.finish(checkpoint.files()).expect("installed");
     assert!(fits());
 }
+
+#[test]
+fn install_leaves_space_to_compact_the_checkpoint() {
+    let sender = Member::with_entries(600);
+    let checkpoint = sender.checkpoint();
+    let directory = TempDir::new().expect("a temporary directory");
+    let reserve = Arc::new(ExactReserve { directory, capacity_bytes: AtomicU64::new(0) });
+    let engines = RocksEngines::new(reserve.directory.path().to_owned(), RocksOptions::default());
+    let engines = engines.with_reserve(Arc::clone(&reserve) as _);
+    let mut sink = engines.receive().expect("receives");
+    for file in checkpoint.files() {
+        let bytes = checkpoint.read(&file.name, 0, usize::MAX).expect("read");
+        sink.write(&file.name, 0, &bytes).expect("written");
+    }
+    let _installed = sink.finish(checkpoint.files()).expect("installed");
+    let file_bytes: u64 = checkpoint.files().iter().map(|file| file.bytes).sum();
+    assert!(reserve.capacity_bytes.load(Ordering::Relaxed) >= 2 * file_bytes);
+}
