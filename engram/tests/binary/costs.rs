@@ -1,9 +1,12 @@
 //! Tests the server's measurable costs per request: memory, system calls and thread priority.
 
+use std::path::Path;
+use std::time::Duration;
+
 use futures::StreamExt as _;
 use proto::etcdserverpb as pb;
 
-use crate::support::{Process, engram, free_ports};
+use crate::support::{Process, TIMEOUT, engram, free_ports};
 
 /// Overwrites 100 keys with 256-byte values, from many concurrent clients.
 async fn overwrite(server: &Process, puts: u64) {
@@ -50,12 +53,26 @@ fn writes(server: &Process) -> u64 {
     line.parse().expect("a number")
 }
 
+/// Waits until the log has preallocated its spare segment, which takes thousands of writes.
+async fn wait_for_spare_segment(data_dir: &Path) {
+    let length = |name| data_dir.join("member/raft").join(name).metadata().map(|it| it.len()).ok();
+    let segment_bytes = length("0000000000000001.log").expect("the first segment");
+    let preallocated = async {
+        let mut ticks = tokio::time::interval(Duration::from_millis(10));
+        while length("spare-1") != Some(segment_bytes) {
+            ticks.tick().await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, preallocated).await.expect("a spare segment");
+}
+
 #[tokio::test]
 async fn response_and_its_trailers_are_sent_in_one_system_call() {
     const GETS: u64 = 500;
     let folder = tempfile::tempdir().expect("a folder");
     let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
     server.put("k", &"v".repeat(1000)).await;
+    wait_for_spare_segment(folder.path()).await;
     let mut kv = server.kv().await;
     let before = writes(&server);
     for _ in 0..GETS {
