@@ -335,6 +335,11 @@ mod tests {
     }
 
     #[test]
+    fn password_in_the_list_of_allowed_hosts_is_masked() {
+        assert_eq!(mask_value("host-whitelist", "http://ann:1/hunter@a"), "http://***@a");
+    }
+
+    #[test]
     fn urls_without_an_ambiguous_password_are_passed_on() {
         for (name, value) in [
             ("master", "https://ann:p%2F,@a:1"),

@@ -1,6 +1,6 @@
 //! Tests the commands that the leader proposes for a follower that has no disk space.
 
-use proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, request_op};
+use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 use proto::log::{Command, command};
 use raft::{DiskBudget, ProposeError};
 
@@ -21,7 +21,7 @@ async fn delegated_write_whose_response_is_too_large_has_an_unknown_outcome_and_
     eventually("the leader's budget", || has_budget().then_some(())).await;
     let before = follower.delegate(put("large", vec![0; 1 << 20])).await.expect("accepted");
 
-    let Some(command::Request::Put(write)) = put("small", vec![0]).request else { unreachable!() };
+    let write = PutRequest { key: "small".into(), ..Default::default() };
     let read = RangeRequest { key: "large".into(), ..Default::default() };
     let mut requests = vec![request_op::Request::RequestRange(read); 97];
     requests.push(request_op::Request::RequestPut(write));
