@@ -5,7 +5,7 @@
 //!   queue.
 //! - A queued progress notification is preceded by all the events that it covers, so removing
 //!   events from the queue also removes progress notifications. It covers a canceled watcher until
-//!   the client has been told of the cancellation.
+//!   the response to the cancellation has been sent.
 //! - `subscriptions` lists the live watchers. `behind` lists every announced watcher that is
 //!   behind, plus stale entries that are skipped. `not_live` counts the watchers that are not live.
 //!

@@ -81,8 +81,8 @@ pub(crate) async fn notify_silent_members(core: Arc<Core>) {
     }
 }
 
-/// Tells the process at the address of `member` which data directory the cluster expects, and
-/// returns its response.
+/// Sends the mark of the expected data directory to the address of `member`, and returns the
+/// response.
 async fn notify_member(core: &Core, member: MemberId) -> Option<HelloResponse> {
     let peer = core.peer(member, Lane::Requests)?;
     let notify = |id| {

@@ -1,4 +1,4 @@
-//! Divides the Raft terms into epochs, which tell a forced cluster from the cluster that it left.
+//! Divides the Raft terms into epochs, which distinguish a forced cluster from its former one.
 //!
 //! Both clusters have the same ID and know the forced member with the same data directory, but
 //! their logs differ. A forced cluster therefore starts in the next epoch, and its members reject

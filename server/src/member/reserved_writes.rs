@@ -17,7 +17,7 @@ use store::{ReadError, Reader, Revision};
 /// or the conditions of a terminating namespace with their managed fields.
 const UPDATE_GROWTH_BYTES_MAX: usize = 2048;
 /// The number of writes of a key since the last compaction from which its updates count as
-/// repeated. It leaves room for the start of a Pod and for its deletion.
+/// repeated. A Pod needs fewer writes to start and to be deleted.
 const REPEATED_WRITES_MIN: i64 = 16;
 /// Compat: an API server writes a revision to this key before each compaction.
 const COMPACTION_KEY: &[u8] = b"compact_rev_key";

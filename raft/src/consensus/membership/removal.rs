@@ -113,7 +113,7 @@ async fn is_removed(core: &Core) -> bool {
         if proves_removal(core, &response) {
             return true;
         }
-        // A follower's word is no proof, but its leader may have joined after this member left.
+        // Only a leader proves a removal, and it may have joined after this member left.
         if is_own_cluster(core, &response) && response.asker_was_removed == Some(true) {
             for member in response.members {
                 if queried.len() < KNOWN_PEERS_MAX && queried.insert(member.peer_urls.clone()) {

@@ -33,7 +33,7 @@ pub(super) async fn handle<B, F: Future<Output = Result<Response<B>, Infallible>
         return handler(request.map(Body::new)).await;
     }
     let version = request.version();
-    // Reading would ask such a client to send a body that nobody needs.
+    // A read would send `100 Continue`, and the client would upload a body that is discarded.
     let awaits_continue = request.headers().contains_key(EXPECT);
     let (sender, mut unread) = oneshot::channel();
     let mut response = handler(request.map(|it| Body::new(LentBody(Some((it, sender)))))).await?;
