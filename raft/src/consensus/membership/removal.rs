@@ -134,7 +134,7 @@ fn is_own_cluster(core: &Core, response: &HelloResponse) -> bool {
     let stored = Arc::clone(&core.metrics.borrow_watched().membership_config);
     let is_shared = |member: &PeerMember| stored.get_node(&member.member_id).is_some();
     let has_shared_member = response.members.iter().any(is_shared);
-    // A member that is still catching up has the list of an earlier time. It is in no majority.
+    // A member that is still catching up has a list from before its own addition.
     let is_listed = stored.get_node(&core.identity.member_id().0).is_some();
     (has_shared_member || !is_listed) && core.identity.recognize(response) != Recognition::Foreign
 }
