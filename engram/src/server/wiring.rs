@@ -391,8 +391,8 @@ fn open_wal_reserve(directory: &Path, config: &ServerConfig) -> Result<Arc<Reser
     Ok(reserve)
 }
 
-/// Adds advice on the next step to an error that a full disk or damaged files caused. The cause is
-/// matched by text, because RocksDB and the Raft library pass it on only as text.
+/// Adds advice on the next step to an error that a full disk or damaged files caused. RocksDB
+/// reports a full disk only as text. The match changes nothing but the message.
 fn with_advice(error: anyhow::Error) -> anyhow::Error {
     let text = format!("{error:#}");
     if ["No space left on device", "Disk quota exceeded"].iter().any(|cause| text.contains(cause)) {

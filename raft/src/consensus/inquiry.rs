@@ -10,6 +10,7 @@ use super::Consensus;
 use crate::errors::PeerError;
 use crate::leadership::was_heard;
 use crate::peer::Lane;
+use crate::types::CoreErrorCause;
 
 impl Consensus {
     /// Requests a report from a member. The caller must set a timeout.
@@ -56,9 +57,11 @@ impl Consensus {
     /// Returns the reason why the Raft core has stopped, if that is damaged, rolled-back or lost
     /// data.
     pub fn data_loss(&self) -> Option<String> {
-        // The Raft library passes a storage error on only as text.
-        let is_damage =
-            |text: &str| text.contains("damaged storage") || text.contains("is corrupt");
-        self.failure().filter(|text| self.core.fault.get().is_some() || is_damage(text))
+        if let Some(fault) = self.core.fault.get() {
+            return Some(fault.clone());
+        }
+        let metrics = self.core.metrics.borrow_watched();
+        let cause = CoreErrorCause::of(metrics.running_state.as_ref().err()?)?;
+        cause.is_damage.then(|| cause.to_string())
     }
 }

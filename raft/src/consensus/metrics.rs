@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Consensus;
-use crate::types::to_store;
+use crate::types::{CoreErrorCause, to_store};
 use openraft::async_runtime::WatchReceiver as _;
 
 /// A point-in-time view of a member's Raft state. Log indexes count from 1; 0 means "none".
@@ -108,7 +108,9 @@ impl Consensus {
         let metrics = self.core.metrics.borrow_watched();
         match metrics.running_state.as_ref().err()? {
             openraft::errors::Fatal::Stopped => None,
-            fatal => Some(strip_error_prefix(&fatal.to_string()).to_owned()),
+            fatal => Some(
+                CoreErrorCause::of(fatal).map_or_else(|| fatal.to_string(), ToString::to_string),
+            ),
         }
     }
 
@@ -120,10 +122,4 @@ impl Consensus {
         let mut changes = self.core.leadership_changes.clone();
         while changes.changed().await.is_ok() {}
     }
-}
-
-/// Strips the prefix that openraft adds to an error message: the operation and the error's Rust
-/// type.
-fn strip_error_prefix(text: &str) -> &str {
-    text.rsplit_once("std::io::error::Error: ").map_or(text, |(_, cause)| cause)
 }

@@ -5,6 +5,7 @@
 //! crosses nodes or outlives a release is a message of `proto::log`, never serde.
 //! Must not know: files, sockets, the store.
 
+mod cause;
 pub(crate) mod membership;
 
 use std::fmt;
@@ -20,6 +21,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use proto::log;
 
+pub use cause::CoreErrorCause;
 use membership::{decode_membership, encode_membership};
 
 /// openraft's runtime: tokio, with randomness that flows from the member's seed.
@@ -52,7 +54,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
         = openraft::impls::InlineBatch<T>
     where
         T: OptionalSend + 'static;
-    type ErrorSource = openraft::impls::BoxedErrorSource;
+    type ErrorSource = CoreErrorCause;
 }
 
 /// Identifies an established leader: its term.
