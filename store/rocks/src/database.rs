@@ -89,13 +89,20 @@ impl Database {
     /// files in some versions of RocksDB.
     pub(crate) fn verify_files(&self) -> Result<(), StorageError> {
         manifest::verify(&self.path)?;
-        self.db.live_files().map_err(engine_error)?.iter().try_for_each(|table| {
+        let list_tables = || self.db.live_files().map_err(engine_error);
+        for table in list_tables()? {
             let path = self.path.join(table.name.trim_start_matches('/'));
-            match path.metadata().map_err(|error| required_file_error(&path, error))?.len() {
-                length if length == table.size as u64 => Ok(()),
-                _ => Err(StorageError::Damaged(format!("{} has the wrong length", path.display()))),
+            let error = match path.metadata() {
+                Ok(file) if file.len() == table.size as u64 => continue,
+                Ok(_) => StorageError::Damaged(format!("{} has the wrong length", path.display())),
+                Err(error) => required_file_error(&path, error),
+            };
+            // A compaction may have deleted the table since it was listed.
+            if list_tables()?.iter().any(|it| it.name == table.name) {
+                return Err(error);
             }
-        })
+        }
+        Ok(())
     }
 
     pub(crate) fn empty_cache(&self, capacity_bytes: usize) {

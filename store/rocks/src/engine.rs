@@ -111,17 +111,6 @@ impl Rocks {
         self.reserve.iter().for_each(|reserve| reserve.make_available(bytes()));
     }
 
-    fn verify_files(&self) -> Result<(), StorageError> {
-        let verify = || self.database().verify_files();
-        // A compaction can delete a file during one attempt, but not the same file during the next.
-        match verify() {
-            Err(error) if verify().is_err_and(|it| it.to_string() == error.to_string()) => {
-                Err(error)
-            }
-            _ => Ok(()),
-        }
-    }
-
     fn measure(&self) -> Result<(), StorageError> {
         self.sizes.total_bytes.store(self.database().file_bytes()?, Ordering::Relaxed);
         self.sizes.written_bytes.store(0, Ordering::Relaxed);
@@ -232,7 +221,7 @@ impl Engine for Rocks {
 
     fn begin_verification(&self) -> Result<(), StorageError> {
         self.database().empty_cache(self.options.block_cache_bytes);
-        self.verify_files()
+        self.database().verify_files()
     }
 
     fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
@@ -242,7 +231,7 @@ impl Engine for Rocks {
     fn checkpoint(&self, dir: &Path) -> Result<Box<dyn Checkpoint>, StorageError> {
         self.draw_on_reserve();
         // RocksDB reports a missing table as an ordinary error, and not as damage.
-        self.verify_files()?;
+        self.database().verify_files()?;
         let created = RocksCheckpoint::create(
             self.database(),
             dir,

@@ -34,10 +34,16 @@ pub(crate) fn check(database: &Path) -> Result<(), StorageError> {
 /// Verifies the checksums of the manifest of an open database.
 pub(crate) fn verify(database: &Path) -> Result<(), StorageError> {
     let pointer = database.join(POINTER);
-    let name =
-        fs::read_to_string(&pointer).map_err(|error| required_file_error(&pointer, error))?;
+    let read_name =
+        || fs::read_to_string(&pointer).map_err(|error| required_file_error(&pointer, error));
+    let name = read_name()?;
     let path = database.join(name.trim_end());
-    find_invalid_record(&path, true).map_err(|error| required_file_error(&path, error))?
+    let read = || find_invalid_record(&path, true).map_err(|it| required_file_error(&path, it))?;
+    // RocksDB can append to the manifest during a read, or replace it.
+    match read().or_else(|_| read()) {
+        Err(error) if read_name()? == name => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// Converts the error of reading a file that must exist. A damaged pointer gives an invalid name.
