@@ -70,6 +70,14 @@ pub enum ProtobufError {
     /// The bytes are not a valid message of the expected type.
     #[error("{0}")]
     Malformed(String),
+    /// A field's encoding does not fit its type.
+    #[error("proto: wrong wireType = {wire_type} for field {field}")]
+    WrongWireType {
+        /// The wire type in the input.
+        wire_type: u8,
+        /// The name of the field in Go.
+        field: String,
+    },
     /// A value does not match its type in the schema.
     #[error("{0}")]
     Mismatch(String),

@@ -157,8 +157,8 @@ impl<'schema> MessageDecoder<'schema> {
             (shape, wire) => self.decode_value(shape, wire).map(|value| *slot = value),
         };
         read.map_err(|error| match error {
-            ProtobufError::Malformed(text) if text.ends_with("for field ") => {
-                ProtobufError::Malformed(text + &capitalize(&field.json))
+            ProtobufError::WrongWireType { wire_type, field: name } if name.is_empty() => {
+                ProtobufError::WrongWireType { wire_type, field: capitalize(&field.json) }
             }
             other => other,
         })
@@ -331,7 +331,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 fn wrong_wire(wire: WireField<'_>, field: &str) -> ProtobufError {
-    malformed(&format!("proto: wrong wireType = {} for field {field}", wire.wire_type()))
+    ProtobufError::WrongWireType { wire_type: wire.wire_type(), field: field.to_owned() }
 }
 
 fn capitalize(json: &str) -> String {
