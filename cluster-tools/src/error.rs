@@ -3,6 +3,8 @@
 //! Invariant: every error has an entry in [`crate::catalogue`] with a stable ID, a cause and a next
 //! step. The exit codes match etcdctl's (pkg/cobrautl), so scripts that test them keep working.
 
+use proto::status::EtcdError;
+
 use crate::catalogue::{self, CatalogueEntry, Id};
 
 /// The error with which a command fails.
@@ -81,6 +83,12 @@ impl ToolError {
             error => error.entry().exit_code,
         }
     }
+}
+
+/// Returns whether the server responded with this error. etcd's API identifies an error only by its
+/// exact message.
+pub(crate) fn is_error(status: &tonic::Status, expected: EtcdError) -> bool {
+    EtcdError::from_message(status.message()) == Some(expected)
 }
 
 /// Returns the transport's error message if the call failed without a response from the server.

@@ -1,7 +1,7 @@
 //! The errors of this crate.
 
 use proto::status::EtcdError;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The result of an operation that involves the source.
 pub type Result<T = ()> = std::result::Result<T, FollowError>;
@@ -40,6 +40,14 @@ impl FollowError {
 
     pub(crate) fn is(&self, error: EtcdError) -> bool {
         self.etcd_error() == Some(error)
+    }
+
+    /// Returns whether etcd or its gRPC server has rejected a request for its size.
+    pub(crate) fn is_too_large(&self) -> bool {
+        match (self.etcd_error(), self) {
+            (None, Self::Source(status)) => status.code() == Code::ResourceExhausted,
+            (error, _) => error == Some(EtcdError::RequestTooLarge),
+        }
     }
 }
 

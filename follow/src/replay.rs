@@ -147,8 +147,7 @@ fn explain(error: FollowError, revision: i64) -> FollowError {
         FollowError::Diverged(format!(
             "revision {revision} both puts and deletes a key, and cannot be replayed"
         ))
-    } else if error.is(EtcdError::RequestTooLarge) || error.to_string().contains("larger than max")
-    {
+    } else if error.is_too_large() {
         FollowError::Rejected(format!(
             "revision {revision} needs a higher --max-request-bytes: {error}"
         ))

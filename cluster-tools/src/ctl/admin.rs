@@ -1,5 +1,6 @@
 //! Calls Engram's own service, which etcd does not have.
 
+use proto::status::EtcdError;
 use services::admin::admin_client::AdminClient;
 use tonic::{Code, Response, Status};
 
@@ -17,7 +18,7 @@ pub(super) fn unpack<T>(response: Result<Response<T>, Status>) -> Result<T, Tool
         Code::Unimplemented => {
             Status::unimplemented("this command needs a member of Engram 0.3.0 or later").into()
         }
-        Code::InvalidArgument if !status.message().starts_with("etcdserver: ") => {
+        Code::InvalidArgument if EtcdError::from_message(status.message()).is_none() => {
             ToolError::Usage(status.message().to_owned())
         }
         _ => status.into(),

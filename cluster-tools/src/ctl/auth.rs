@@ -8,6 +8,7 @@ use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
 use proto::key_range::prefix_end;
+use proto::status::EtcdError;
 use services::etcdserverpb::auth_client::AuthClient;
 
 use super::global::Global;
@@ -15,6 +16,7 @@ use super::prompt;
 use super::range::key_range;
 use super::show::{self, Output, PrintableResponse, Table, text};
 use crate::ToolError;
+use crate::error::is_error;
 use crate::wire::Wire;
 
 /// The subcommands of `auth`.
@@ -228,13 +230,13 @@ pub(crate) async fn auth(global: &Global, verb: Auth) -> Result<(), ToolError> {
 async fn enable(client: &mut AuthClient<Wire>) -> Result<pb::AuthEnableResponse, ToolError> {
     match client.auth_enable(pb::AuthEnableRequest {}).await {
         Ok(response) => return Ok(response.into_inner()),
-        Err(status) if status.message().contains("root user does not have root role") => {}
+        Err(status) if is_error(&status, EtcdError::RootRoleNotExist) => {}
         Err(status) => return Err(status.into()),
     }
     let root = || "root".to_owned();
     match client.role_add(pb::AuthRoleAddRequest { name: root() }).await {
         Ok(_) => {}
-        Err(status) if status.message().contains("role name already exists") => {}
+        Err(status) if is_error(&status, EtcdError::RoleAlreadyExists) => {}
         Err(status) => return Err(status.into()),
     }
     client.user_grant_role(pb::AuthUserGrantRoleRequest { user: root(), role: root() }).await?;

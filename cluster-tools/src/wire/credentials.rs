@@ -7,12 +7,14 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use http::HeaderValue;
 use proto::etcdserverpb::AuthenticateRequest;
+use proto::status::EtcdError;
 use services::etcdserverpb::auth_client::AuthClient;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use crate::ToolError;
 use crate::catalogue::Id;
+use crate::error::is_error;
 
 /// The credentials with which the client authenticates when it opens a channel.
 #[derive(Clone, Default)]
@@ -70,7 +72,7 @@ impl Credentials {
         let request = AuthenticateRequest { name: user.clone(), password: password.clone() };
         match AuthClient::new(channel.clone()).authenticate(request).await {
             Ok(response) => self.store_token(&response.into_inner().token),
-            Err(status) if is_not_enabled(&status) => Ok(()),
+            Err(status) if is_error(&status, EtcdError::AuthNotEnabled) => Ok(()),
             Err(status) => Err(status.into()),
         }
     }
@@ -91,18 +93,17 @@ impl Credentials {
     }
 }
 
-fn is_not_enabled(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition && status.message().contains("not enabled")
-}
-
 /// Returns whether a new token may fix the error: the old token has expired, the users have changed
 /// since it was issued, or authentication was enabled after the login.
 ///
 /// *Source*: etcd's client (`retry_interceptor.go`).
 pub(crate) fn is_stale_token(status: &Status) -> bool {
-    const STALE: [&str; 3] =
-        ["invalid auth token", "revision of auth store is old", "user name is empty"];
-    STALE.iter().any(|text| status.message().ends_with(text))
+    // The reason for a cancelled watch has the form of Go's gRPC errors.
+    let message = status.message().split_once(" desc = ").map_or(status.message(), |it| it.1);
+    matches!(
+        EtcdError::from_message(message),
+        Some(EtcdError::InvalidAuthToken | EtcdError::AuthOldRevision | EtcdError::UserEmpty)
+    )
 }
 
 #[cfg(test)]
@@ -116,6 +117,8 @@ mod tests {
             ("etcdserver: invalid auth token", true),
             ("etcdserver: revision of auth store is old", true),
             ("etcdserver: user name is empty", true),
+            ("rpc error: code = Unauthenticated desc = etcdserver: invalid auth token", true),
+            ("a call to the source failed: etcdserver: invalid auth token", false),
             ("etcdserver: permission denied", false),
             ("etcdserver: authentication failed, invalid user ID or password", false),
         ];

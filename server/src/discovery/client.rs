@@ -13,6 +13,7 @@ use proto::etcdserverpb::{
 };
 use proto::key_range::prefix_end;
 use proto::mvccpb::KeyValue;
+use proto::status::EtcdError;
 use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::kv_client::KvClient;
@@ -211,7 +212,11 @@ impl DiscoveryClient {
         match AuthClient::new(channel).authenticate(request).await {
             Ok(response) => Ok(Some(response.into_inner().token)),
             // Compat: a client with credentials may use a store that has authentication disabled.
-            Err(status) if status.message().ends_with("authentication is not enabled") => Ok(None),
+            Err(status)
+                if EtcdError::from_message(status.message()) == Some(EtcdError::AuthNotEnabled) =>
+            {
+                Ok(None)
+            }
             Err(status) => Err(status.into()),
         }
     }

@@ -22,11 +22,23 @@ use crate::metrics::call_record::DIMENSIONS;
 const REPORT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const SUPPORT_ROUNDS: usize = 3;
 
-/// A function that runs the checks of `engram ctl doctor` on the members' reports.
-pub type Examine = fn(&[MemberOverview]) -> Vec<Finding>;
+/// A function that runs the checks of `engram ctl doctor` on the members' reports. It also gets the
+/// IDs of the members that respond without a report.
+pub type Examine = fn(&[MemberOverview], &[u64]) -> Vec<Finding>;
 
 /// The report of each member, or the reason why there is none, by member ID.
-pub(crate) type Reports = BTreeMap<u64, Result<Report, String>>;
+pub(crate) type Reports = BTreeMap<u64, Result<Report, MissingReport>>;
+
+/// The reason why a member has sent no report.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MissingReport {
+    #[error("it is starting, stopping, or of an older release")]
+    NotOffered,
+    #[error(transparent)]
+    Call(raft::PeerError),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+}
 
 /// The sources of a member's reports.
 pub(crate) struct Reporting {
@@ -92,11 +104,9 @@ impl Member {
         let calls = self.consensus.members().into_iter().map(|member| async move {
             let call = self.consensus.inquire(member.id, inquiry.clone());
             let report = match tokio::time::timeout(limit, call).await {
-                Ok(Ok(response)) => response
-                    .report
-                    .ok_or("it is starting, stopping, or of an older release".to_owned()),
-                Ok(Err(error)) => Err(error.to_string()),
-                Err(_) => Err(format!("no response within {limit:?}")),
+                Ok(Ok(response)) => response.report.ok_or(MissingReport::NotOffered),
+                Ok(Err(error)) => Err(MissingReport::Call(error)),
+                Err(_) => Err(MissingReport::Timeout(limit)),
             };
             (member.id.0, report)
         });

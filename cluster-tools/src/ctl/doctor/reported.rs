@@ -11,9 +11,11 @@ use super::{CERTIFICATE_DAYS, certificates, run_checks};
 use crate::catalogue::Id;
 
 /// Returns the findings of `doctor`, without the checks for which it has to send its own requests.
-pub fn examine(members: &[MemberOverview]) -> Vec<Finding> {
+/// `silent` has the IDs of the members that respond without a report.
+pub fn examine(members: &[MemberOverview], silent: &[u64]) -> Vec<Finding> {
     // The checks would count a running member without a report as lost.
-    if let Some(silent) = members.iter().find(|it| it.error.contains("older release")) {
+    let is_silent = |it: &&MemberOverview| it.member.iter().any(|it| silent.contains(&it.id));
+    if let Some(silent) = members.iter().find(is_silent) {
         let name = silent.member.as_ref().map_or("", |member| &member.name);
         return vec![Finding {
             check: "members".to_owned(),

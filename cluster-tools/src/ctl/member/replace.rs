@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use futures::future::join_all;
 use proto::etcdserverpb as pb;
+use proto::status::EtcdError;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::Code;
@@ -29,6 +30,7 @@ use super::start_command::StartCommand;
 use super::table;
 use crate::ToolError;
 use crate::catalogue::Id;
+use crate::error::is_error;
 
 /// The interval at which the new member's progress is polled and failed steps are retried.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -326,11 +328,10 @@ impl MemberReplacement<'_> {
             match self.client().await?.member_promote(request).await {
                 Ok(_) => return Ok(()),
                 Err(status)
-                    if status.message().contains("only promote a learner member which is in")
-                        || is_transient(&status) => {}
+                    if is_error(&status, EtcdError::LearnerNotReady) || is_transient(&status) => {}
                 // Another client has promoted the learner, or the response to an earlier request
                 // was lost.
-                Err(status) if status.message().ends_with("can only promote a learner member") => {
+                Err(status) if is_error(&status, EtcdError::MemberNotLearner) => {
                     return Ok(());
                 }
                 Err(status) => return Err(status.into()),
@@ -395,7 +396,7 @@ impl MemberReplacement<'_> {
             let request = pb::MemberRemoveRequest { id: old.id };
             match self.client().await?.member_remove(request).await {
                 Ok(_) => break,
-                Err(status) if status.message().contains("member not found") => break,
+                Err(status) if is_error(&status, EtcdError::MemberNotFound) => break,
                 Err(status) if is_transient(&status) => {}
                 Err(status) => return Err(status.into()),
             }

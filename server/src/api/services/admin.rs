@@ -20,7 +20,7 @@ use crate::member::audit::actions;
 use crate::member::auth::Caller;
 use crate::member::error::ServeError;
 use crate::member::limiter::parse_range;
-use crate::member::reports::Examine;
+use crate::member::reports::{Examine, MissingReport};
 use crate::member::{Member, membership};
 
 /// The maximum length of a user name or a prefix in a limit.
@@ -126,16 +126,24 @@ impl Admin for AdminService {
         self.authorize(request).await?;
         let mut reports =
             self.member.collect_reports(Inquiry { overview: true, ..Inquiry::default() }).await;
+        let silent = reports.iter().filter(|(_, it)| matches!(it, Err(MissingReport::NotOffered)));
+        let silent = Vec::from_iter(silent.map(|(id, _)| *id));
         let members = membership::list(&self.member).into_iter().filter_map(|listed| {
             let overview = match reports.remove(&listed.id)? {
                 Ok(it) => MemberOverview { health: it.health, ..it.overview.unwrap_or_default() },
-                Err(error) => MemberOverview { error, ..MemberOverview::default() },
+                Err(error) => {
+                    MemberOverview { error: error.to_string(), ..MemberOverview::default() }
+                }
             };
             Some(MemberOverview { member: Some(listed), ..overview })
         });
         let members = Vec::from_iter(members);
-        let findings =
-            self.member.reporting.examine.get().map_or_else(Vec::new, |examine| examine(&members));
+        let findings = self
+            .member
+            .reporting
+            .examine
+            .get()
+            .map_or_else(Vec::new, |examine| examine(&members, &silent));
         Ok(Response::new(pb::OverviewResponse {
             members,
             repair: self.member.reader().repair(),
