@@ -13,6 +13,7 @@ use crate::connect::AnonymousClient;
 use crate::health::{Health, supervise};
 use crate::informer::cache::ObjectCache;
 use crate::informer::{Informer, InformerKind, Informers};
+use crate::leader::{LeaseLost, Term};
 use crate::recorder::{EventSink, Recorder};
 
 /// The settings that apply to all controllers of a process.
@@ -28,6 +29,8 @@ pub struct ContextOptions {
     pub health: Health,
     /// The source of the current time.
     pub clock: Clock,
+    /// The terms of the leases under which the controllers run.
+    pub terms: Vec<Term>,
 }
 
 impl Default for ContextOptions {
@@ -38,6 +41,7 @@ impl Default for ContextOptions {
             accounts_by: None,
             health: Health::default(),
             clock: Clock::SYSTEM,
+            terms: Vec::new(),
         }
     }
 }
@@ -66,6 +70,7 @@ pub struct Context {
     /// The per-controller ServiceAccounts, or `None` if all controllers act as the process's own
     /// user.
     accounts: Option<Accounts>,
+    terms: Vec<Term>,
 }
 
 impl Context {
@@ -73,7 +78,7 @@ impl Context {
     /// requests its informer.
     pub fn new(client: Client, options: ContextOptions, shutdown: CancellationToken) -> Self {
         let tasks = TaskTracker::new();
-        let ContextOptions { workers, identity, accounts_by, health, clock } = options;
+        let ContextOptions { workers, identity, accounts_by, health, clock, terms } = options;
         let informers =
             Informers::new(client.clone(), shutdown.clone(), tasks.clone(), health.clone());
         let events = EventSink::start(client.clone(), shutdown.clone(), &tasks);
@@ -91,6 +96,7 @@ impl Context {
             tasks,
             events,
             accounts,
+            terms,
         }
     }
 
@@ -115,6 +121,18 @@ impl Context {
     /// This is for work that a different controller does in Kubernetes.
     pub fn client_of(&self, account: &'static str) -> Client {
         self.accounts.as_ref().map_or_else(|| self.client.clone(), |all| all.client(account))
+    }
+
+    /// Runs a write that does not use [`Self::client`], and only while this process leads.
+    pub async fn run_fenced<T: Send>(
+        &self,
+        write: impl Future<Output = T> + Send,
+    ) -> Result<T, LeaseLost> {
+        let mut write: BoxFuture<'_, _> = Box::pin(async { Ok(write.await) });
+        for term in &self.terms {
+            write = Box::pin(async move { term.run_fenced(write).await? });
+        }
+        write.await
     }
 
     /// Spawns a task that the calling controller depends on. If the task panics, the controller

@@ -47,7 +47,7 @@ static TERMS: Mutex<Vec<Weak<Term>>> = Mutex::new(Vec::new());
 /// Returns whether this process still runs as a leader long after it failed to renew its Lease.
 pub fn is_renewal_overdue() -> bool {
     let terms = TERMS.lock();
-    terms.iter().filter_map(Weak::upgrade).any(|it| it.deadline.borrow().elapsed() > OVERDUE_AFTER)
+    terms.iter().filter_map(Weak::upgrade).any(|it| it.deadline().elapsed() > OVERDUE_AFTER)
 }
 
 /// The parameters of a leader election.
@@ -98,6 +98,11 @@ pub struct Term {
     may_resume: bool,
 }
 
+/// The error of a write that the end of a term has interrupted. The write may still take effect.
+#[derive(Debug, thiserror::Error)]
+#[error("the leader lease was lost")]
+pub struct LeaseLost;
+
 impl Term {
     /// Returns a client whose requests fail once the Lease is lost, including requests that are
     /// already in flight. If the term can be suspended, this applies only to writes.
@@ -106,20 +111,35 @@ impl Term {
         let send = service_fn(move |request: http::Request<Body>| {
             let (term, inner) = (term.clone(), inner.clone());
             async move {
-                let is_fenced = !term.may_resume || request.method() != http::Method::GET;
-                if is_fenced && term.may_resume {
-                    term.lost.run_until_cancelled(term.wait_until_renewed()).await;
+                if term.may_resume && request.method() == http::Method::GET {
+                    return Ok::<_, BoxError>(inner.send(request).await?);
                 }
-                tokio::select! {
-                    biased;
-                    () = term.wait_until_lost(), if is_fenced => {
-                        Err(BoxError::from("the leader lease was lost"))
-                    }
-                    response = inner.send(request) => response.map_err(BoxError::from),
-                }
+                Ok(term.run_fenced(inner.send(request)).await??)
             }
         });
         Client::new(send, client.default_namespace())
+    }
+
+    /// Waits while the term is suspended, and then runs `write` until the renew deadline. The write
+    /// is dropped at that point, because it may not have been sent yet.
+    pub(crate) async fn run_fenced<T>(
+        &self,
+        write: impl Future<Output = T>,
+    ) -> Result<T, LeaseLost> {
+        if self.may_resume {
+            self.lost.run_until_cancelled(self.wait_until_renewed()).await;
+        }
+        tokio::select! {
+            biased;
+            () = self.wait_until_lost() => Err(LeaseLost),
+            result = write => Ok(result),
+        }
+    }
+
+    /// Returns a copy of the deadline. A borrow is a read lock, and a thread that took it twice
+    /// would deadlock with a renewal.
+    fn deadline(&self) -> Instant {
+        *self.deadline.borrow()
     }
 
     async fn wait_until_renewed(&self) {
@@ -128,9 +148,8 @@ impl Term {
 
     /// Waits until the deadline passes without a renewal.
     async fn wait_until_overdue(&self) {
-        while Instant::now() < *self.deadline.borrow() {
-            let deadline = *self.deadline.borrow();
-            tokio::time::sleep_until(deadline).await;
+        while Instant::now() < self.deadline() {
+            tokio::time::sleep_until(self.deadline()).await;
         }
     }
 
@@ -138,7 +157,7 @@ impl Term {
     /// was paused, a worker may run before the task that renews the Lease.
     async fn wait_until_lost(&self) {
         let mut lost = pin!(self.lost.run_until_cancelled(self.wait_until_overdue()));
-        poll_fn(|context| match Instant::now() < *self.deadline.borrow() {
+        poll_fn(|context| match Instant::now() < self.deadline() {
             true => lost.as_mut().poll(context).map(drop),
             false => Poll::Ready(()),
         })
@@ -188,6 +207,7 @@ where
     }
 }
 
+#[derive(Clone)]
 struct Candidate {
     api: Api<Lease>,
     election: Election,
@@ -213,11 +233,13 @@ impl Candidate {
 
     /// Keeps renewing the Lease, and returns when it is lost.
     async fn keep_renewing(&mut self, term: &Term) {
+        let mut last_attempt = Instant::now();
         loop {
-            let deadline = *term.deadline.borrow() + self.election.suspension_max;
+            let deadline = term.deadline() + self.election.suspension_max;
             let renewal = async {
-                tokio::time::sleep(self.election.retry_period).await;
-                (Instant::now(), self.try_hold(!term.may_resume).await)
+                tokio::time::sleep_until(last_attempt + self.election.retry_period).await;
+                last_attempt = Instant::now();
+                self.renew(!term.may_resume).await
             };
             let outcome = tokio::time::timeout_at(deadline, renewal).await.ok();
             match outcome.filter(|_| Instant::now() < deadline) {
@@ -230,6 +252,23 @@ impl Candidate {
                 Some((_, Err(error))) => tracing::warn!(%error, "the lease was not renewed"),
                 None => return tracing::warn!("the lease could not be renewed in time"),
             }
+        }
+    }
+
+    /// Renews the Lease, and returns the result with the time at which its attempt began. If the
+    /// first attempt gets no response, a second attempt runs beside it. The first is not abandoned,
+    /// because on a slow server it is the one that finishes in time.
+    async fn renew(&mut self, may_take_over: bool) -> (Instant, Result<bool, kube::Error>) {
+        let delay = self.election.renew_deadline.saturating_sub(self.election.retry_period) / 2;
+        let began = Instant::now();
+        let mut copy = self.clone();
+        let second = async {
+            tokio::time::sleep(delay).await;
+            (Instant::now(), copy.try_hold(false).await)
+        };
+        tokio::select! {
+            result = self.try_hold(may_take_over) => (began, result),
+            (began, Ok(true)) = second => (began, Ok(true)),
         }
     }
 
@@ -285,11 +324,8 @@ impl Candidate {
             },
             spec: Some(self.acquired_spec(&LeaseSpec::default(), false)),
         };
-        match self.api.create(&PostParams::default(), &lease).await {
-            Ok(_) => Ok(true),
-            Err(error) if crate::error::is_already_exists(&error) => Ok(false),
-            Err(error) => Err(error),
-        }
+        // A Lease that exists by now is only an error, because this process may have created it.
+        self.api.create(&PostParams::default(), &lease).await.map(|_| true)
     }
 
     fn acquired_spec(&self, before: &LeaseSpec, is_holder: bool) -> LeaseSpec {
@@ -318,5 +354,82 @@ impl Candidate {
         spec.holder_identity = Some(String::new());
         spec.lease_duration_seconds = Some(1);
         let _ = self.api.replace(&self.election.lease, &PostParams::default(), &lease).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+    use crate::context::{Context, ContextOptions};
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    fn begin_term(deadline: Instant) -> Term {
+        Term {
+            stop: CancellationToken::new(),
+            lost: CancellationToken::new(),
+            deadline: watch::Sender::new(deadline),
+            may_resume: true,
+        }
+    }
+
+    /// Returns a client of a server at which `me` holds the Lease. `delay` maps the number of a
+    /// request to its duration.
+    fn serve_lease(delay: fn(u32) -> Duration) -> Client {
+        let mut count = 0;
+        let respond = service_fn(move |_: http::Request<Body>| {
+            count += 1;
+            let lease = r#"{"metadata": {}, "spec": {"holderIdentity": "me"}}"#.to_owned();
+            let silence = tokio::time::timeout(delay(count), std::future::pending::<()>());
+            silence.map(|_| http::Response::builder().body(lease))
+        });
+        Client::new(respond, "default")
+    }
+
+    #[tokio::test]
+    async fn renewals_do_not_deadlock_with_writes() {
+        let deadline = Instant::now() + 60 * MINUTE;
+        let term = begin_term(deadline);
+        let renewals = term.deadline.clone();
+        let runtime = tokio::runtime::Handle::current();
+        let (sender, finished) = tokio::sync::oneshot::channel();
+        let writer = std::thread::spawn(move || {
+            let _entered = runtime.enter();
+            sender.send((0..50_000).all(|_| term.run_fenced(async {}).now_or_never().is_some()))
+        });
+        std::thread::spawn(move || {
+            while !writer.is_finished() {
+                renewals.send_replace(deadline);
+            }
+        });
+        assert_eq!(tokio::time::timeout(MINUTE, finished).await, Ok(Ok(true)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn leader_survives_a_renewal_that_is_unanswered_or_slow() {
+        let unanswered: fn(u32) -> Duration = |count| MINUTE * u32::from(count == 4);
+        let slow: fn(u32) -> Duration =
+            |count| Duration::from_secs(if (4..6).contains(&count) { 7 } else { 0 });
+        for delay in [unanswered, slow] {
+            let election = Election::new("test", "me", Duration::from_secs(15));
+            let work = |_| std::future::pending();
+            let leading = lead(serve_lease(delay), election, CancellationToken::new(), work);
+            assert!(tokio::time::timeout(MINUTE, leading).await.is_err(), "the term has ended");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn write_through_another_server_waits_for_a_suspended_term() {
+        let term = begin_term(Instant::now());
+        let options = ContextOptions { terms: vec![term.clone()], ..ContextOptions::default() };
+        let context = Context::new(serve_lease(|_| MINUTE), options, CancellationToken::new());
+        let mut write = pin!(context.run_fenced(async {}));
+        assert!(tokio::time::timeout(MINUTE, &mut write).await.is_err());
+        term.deadline.send_replace(Instant::now() + MINUTE);
+        assert!(write.await.is_ok());
+        term.lost.cancel();
+        assert!(context.run_fenced(async {}).await.is_err());
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use controller_runtime::clock::Clock;
 use controller_runtime::connect::AnonymousClient;
 use controller_runtime::context::{Context, ContextOptions};
-use controller_runtime::leader::{self, Election, Term};
+use controller_runtime::leader::{self, Term};
 use futures::future::BoxFuture;
 use kube::Client;
 use tokio_util::sync::CancellationToken;
@@ -27,24 +27,24 @@ pub use options::Options;
 /// The API server may start later; the controllers wait for it.
 pub async fn run(client: Client, options: Options, shutdown: CancellationToken) {
     let health = options.health.clone();
-    run_elected(client, options.elections.clone(), options, shutdown).await;
+    run_elected(client, Vec::new(), options, shutdown).await;
     health.set_leading(false);
 }
 
 /// Wins each of the elections in turn, and then runs the controllers until any lease is lost.
 fn run_elected(
     client: Client,
-    mut elections: Vec<Election>,
+    mut terms: Vec<Term>,
     mut options: Options,
     shutdown: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    if elections.is_empty() {
-        return Box::pin(run_now(client, options, shutdown));
-    }
-    let first = elections.remove(0);
-    Box::pin(leader::lead(client.clone(), first, shutdown, move |term: Term| {
+    let Some(next) = options.elections.get(terms.len()).cloned() else {
+        return Box::pin(run_now(client, terms, options, shutdown));
+    };
+    Box::pin(leader::lead(client.clone(), next, shutdown, move |term: Term| {
         options.accounts_by = options.accounts_by.map(|it| AnonymousClient(term.fence(&it.0)));
-        run_elected(term.fence(&client), elections, options, term.stop)
+        terms.push(term.clone());
+        run_elected(term.fence(&client), terms, options, term.stop)
     }))
 }
 
@@ -56,7 +56,7 @@ pub async fn run_campaigning(client: Client, options: Options, shutdown: Cancell
     }
 }
 
-async fn run_now(client: Client, options: Options, shutdown: CancellationToken) {
+async fn run_now(client: Client, terms: Vec<Term>, options: Options, shutdown: CancellationToken) {
     if !options.elections.is_empty() {
         tracing::info!(identity = options.identity, "leading");
     }
@@ -68,6 +68,7 @@ async fn run_now(client: Client, options: Options, shutdown: CancellationToken) 
         accounts_by: options.accounts_by.clone(),
         health: options.health.clone(),
         clock: Clock::SYSTEM,
+        terms,
     };
     let (mut context, options) = (Context::new(client, shared, shutdown), Arc::new(options));
     if options.scheduler.has_extenders() {
