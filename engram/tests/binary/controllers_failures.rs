@@ -28,7 +28,7 @@ static LOSE_RESPONSE: Notify = Notify::const_new();
 /// A fault that the proxy injects, by replacing or changing the API server's response.
 #[derive(Clone, Copy)]
 enum ProxyFault {
-    /// Returns 503 with `Retry-After`, without forwarding the request.
+    /// Returns 429 with `Retry-After`, without forwarding the request.
     Unavailable,
     /// Forwards the request, and returns 504 when [`LOSE_RESPONSE`] is notified.
     ResponseLost,
@@ -99,7 +99,7 @@ async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
             let empty = || Either::Left(Full::<Bytes>::default());
             if let Some(ProxyFault::Unavailable) = fault {
                 return Ok(Response::builder()
-                    .status(503)
+                    .status(429)
                     .header("retry-after", 5)
                     .body(empty())?);
             }

@@ -1,13 +1,14 @@
 //! Decides which requests are retried.
 //!
-//! Invariant: a request is retried only if the response has a `Retry-After` header. After any other
-//! failure the request may have taken effect, so the controller must check the cluster's state
-//! first. *Source*: client-go's `rest/with_retry.go`.
+//! Invariant: a request is retried only if the response has a `Retry-After` header, and a write
+//! only after a 429. After any other failure the write may have taken effect, so the controller
+//! must check the cluster's state first. kube-apiserver and Engram 0.3.0 send the header with a 500
+//! when the store has timed out.
 
 use std::time::Duration;
 
 use http::header::RETRY_AFTER;
-use http::{Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use kube::client::Body;
 use tower::retry::Policy;
 
@@ -25,9 +26,11 @@ pub(super) struct RetryAfter {
 }
 
 impl RetryAfter {
-    fn next_wait<B>(&mut self, response: &Response<B>) -> Option<Duration> {
+    fn next_wait<B>(&mut self, method: &Method, response: &Response<B>) -> Option<Duration> {
         let status = response.status();
-        if status != StatusCode::TOO_MANY_REQUESTS && !status.is_server_error() {
+        if status != StatusCode::TOO_MANY_REQUESTS
+            && !(status.is_server_error() && method.is_safe())
+        {
             return None;
         }
         let seconds: u32 = response.headers().get(RETRY_AFTER)?.to_str().ok()?.parse().ok()?;
@@ -42,10 +45,10 @@ impl<B, E> Policy<Request<Body>, Response<B>, E> for RetryAfter {
 
     fn retry(
         &mut self,
-        _: &mut Request<Body>,
+        request: &mut Request<Body>,
         result: &mut Result<Response<B>, E>,
     ) -> Option<Self::Future> {
-        self.next_wait(result.as_ref().ok()?).map(tokio::time::sleep)
+        self.next_wait(request.method(), result.as_ref().ok()?).map(tokio::time::sleep)
     }
 
     fn clone_request(&mut self, request: &Request<Body>) -> Option<Request<Body>> {
@@ -66,7 +69,16 @@ mod tests {
         let mut response = Response::builder().status(code).body(()).unwrap();
         response.headers_mut().extend(retry_after.map(|it| (RETRY_AFTER, it.parse().unwrap())));
         let mut policy = RetryAfter::default();
-        std::iter::from_fn(|| policy.next_wait(&response)).count()
+        std::iter::from_fn(|| policy.next_wait(&Method::GET, &response)).count()
+    }
+
+    #[test]
+    fn write_that_may_have_taken_effect_is_not_repeated() {
+        for code in [429, 500, 503, 504] {
+            let response = Response::builder().status(code).header(RETRY_AFTER, 1).body(());
+            let wait = RetryAfter::default().next_wait(&Method::POST, &response.unwrap());
+            assert_eq!(wait.is_some(), code == 429, "{code}");
+        }
     }
 
     #[test]
