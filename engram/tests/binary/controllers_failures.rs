@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use controller_runtime::leader::{Election, lead};
 use controllers::joining::ClusterApi;
-use http_body_util::{BodyExt as _, Either, Full};
+use futures::StreamExt as _;
+use http_body_util::{BodyExt as _, BodyStream, Either, Full, StreamBody};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
@@ -15,7 +16,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::controllers_isolation::workload;
 use crate::kubernetes::{ApiServer, Kubectl};
@@ -27,7 +28,11 @@ static LOSE_RESPONSE: Notify = Notify::const_new();
 
 /// A fault that the proxy injects, by replacing or changing the API server's response.
 #[derive(Clone, Copy)]
-enum ProxyFault {
+pub(crate) enum ProxyFault {
+    /// Returns this status code without forwarding the request.
+    Fail(u16),
+    /// Holds back the body of the response while the semaphore has no permit.
+    Lag(&'static Semaphore),
     /// Returns 429 with `Retry-After`, without forwarding the request.
     Unavailable,
     /// Forwards the request, and returns 504 when [`LOSE_RESPONSE`] is notified.
@@ -39,8 +44,8 @@ enum ProxyFault {
 type FaultRule = Box<dyn FnMut(&Method, &str) -> Option<ProxyFault> + Send>;
 
 /// A store, an API server, and a proxy without TLS in front of it.
-struct Proxied {
-    kubectl: Kubectl,
+pub(crate) struct Proxied {
+    pub(crate) kubectl: Kubectl,
     rule: Arc<Mutex<FaultRule>>,
     url: String,
     port: u16,
@@ -48,7 +53,7 @@ struct Proxied {
 }
 
 impl Proxied {
-    async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let store = folder.path().join("store");
         let (store, _) = Process::dev(&store, port, &["--no-kubernetes"]).await;
@@ -61,11 +66,14 @@ impl Proxied {
         Self { kubectl, rule, url, port, _processes: (store, api.process, folder) }
     }
 
-    fn set_rule(&self, rule: impl FnMut(&Method, &str) -> Option<ProxyFault> + Send + 'static) {
+    pub(crate) fn set_rule(
+        &self,
+        rule: impl FnMut(&Method, &str) -> Option<ProxyFault> + Send + 'static,
+    ) {
         *self.rule.lock().expect("not poisoned") = Box::new(rule);
     }
 
-    async fn start_controllers(&self, flags: &[&str]) -> Process {
+    pub(crate) async fn start_controllers(&self, flags: &[&str]) -> Process {
         self.start_controllers_until(flags, "leading").await
     }
 
@@ -77,7 +85,7 @@ impl Proxied {
         Process::once_logged(child, port, logged).await
     }
 
-    async fn create(&self, object: &Value) {
+    pub(crate) async fn create(&self, object: &Value) {
         let (code, text) = self.kubectl.apply(&object.to_string()).await;
         assert_eq!(code, 0, "{text}");
     }
@@ -103,6 +111,9 @@ async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
                     .header("retry-after", 5)
                     .body(empty())?);
             }
+            if let Some(ProxyFault::Fail(code)) = fault {
+                return Ok(Response::builder().status(code).body(empty())?);
+            }
             let (mut head, body) = request.into_parts();
             head.headers.remove("host");
             let body = body.collect().await?.to_bytes();
@@ -120,6 +131,12 @@ async fn start_proxy(kubeconfig: &Path, rule: Arc<Mutex<FaultRule>>) -> String {
                 _ => data,
             };
             let body = body.map_frame(move |frame| frame.map_data(rewrite));
+            let body = StreamBody::new(BodyStream::new(body).then(move |frame| async move {
+                if let Some(ProxyFault::Lag(gate)) = fault {
+                    drop(gate.acquire().await);
+                }
+                frame
+            }));
             anyhow::Ok(Response::from_parts(head, Either::Right(body)))
         }
     });

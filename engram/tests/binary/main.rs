@@ -52,6 +52,7 @@ mod rejected_calls;
 mod released;
 mod request_costs;
 mod scheduler;
+mod scheduler_failures;
 mod secrets;
 mod server;
 mod service_ranges;

@@ -103,12 +103,12 @@ async fn an_invalid_scheduler_configuration_fails_at_startup() {
     assert!(code == 1 && error.contains("extenders[0].urlPrefix"), "{error}");
 }
 
-async fn apply(kubectl: &Kubectl, manifest: &str) {
+pub(crate) async fn apply(kubectl: &Kubectl, manifest: &str) {
     let (code, text) = kubectl.apply(manifest).await;
     assert_eq!(code, 0, "{text}");
 }
 
-async fn pod(kubectl: &Kubectl, name: &str, limits: &str, spec: &str) {
+pub(crate) async fn pod(kubectl: &Kubectl, name: &str, limits: &str, spec: &str) {
     let container = format!("{{name: c, image: demo, resources: {{limits: {{{limits}}}}}}}");
     let head = format!("apiVersion: v1, kind: Pod, metadata: {{name: {name}}}");
     apply(kubectl, &format!("{{{head}, spec: {{containers: [{container}], {spec}}}}}")).await;

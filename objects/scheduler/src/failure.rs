@@ -17,9 +17,9 @@ use crate::binding::free_claim;
 use crate::events::PodEvent;
 use crate::framework::cycle::SchedulingFailure;
 use crate::framework::plugins::default_preemption::VICTIM_REASON;
-use crate::snapshot::{PodInfo, nominated_node};
+use crate::snapshot::{PodInfo, VictimDeletion, nominated_node};
 use crate::watches::SchedulerInput;
-use crate::write_error::WriteError;
+use crate::write_error::{WriteError, is_rejected};
 use crate::writer::SchedulerWriter;
 
 pub(super) struct FailureReport {
@@ -117,6 +117,16 @@ impl FailureReport {
             writer.context.clock.now(),
         )
         .await;
+        if !deleted.as_ref().is_err_and(is_rejected) {
+            writer.send(SchedulerInput::Preempted {
+                preemptor: self.pod.uid.clone(),
+                victim: victim.stored_uid().to_owned(),
+                deletion: match deleted {
+                    Ok(_) => VictimDeletion::Accepted,
+                    Err(_) => VictimDeletion::Unknown,
+                },
+            });
+        }
         if deleted? {
             let note = format!("Preempted by pod {} on node {node}", self.pod.uid);
             let event = PodEvent::new(victim, "Preempted", "Preempting", note);

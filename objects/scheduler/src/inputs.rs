@@ -46,6 +46,16 @@ impl Scheduler {
             SchedulerInput::BindingEnd(placement, outcome) => {
                 return self.end_binding(&placement, outcome);
             }
+            SchedulerInput::WritesSettled(placement) => {
+                self.release_reservations(&placement);
+                Trigger::Devices
+            }
+            SchedulerInput::Preempted { preemptor, victim, deletion } => {
+                if self.queue.entry(&preemptor).is_some() {
+                    self.unseen.entry(preemptor).or_default().victims.insert(victim, deletion);
+                }
+                return;
+            }
             SchedulerInput::Park(uid, triggers) => return self.queue.park(&uid, &triggers),
             SchedulerInput::Wake(trigger) => trigger,
             SchedulerInput::Slice(change) => {
@@ -110,7 +120,7 @@ impl Scheduler {
             return self.forget(&pod);
         }
         if let Some(node) = node {
-            self.queue.remove(&pod.uid);
+            self.dequeue(&pod);
             return self.place(pod.clone(), node);
         }
         let Some(profile) = self.config.profiles.get(pod.scheduler_name()) else { return };
@@ -127,8 +137,17 @@ impl Scheduler {
         self.queue.put(pod, may_fit_now);
     }
 
-    fn forget(&mut self, pod: &Arc<PodInfo>) {
+    /// Stops scheduling a pod that the watch shows as bound or gone.
+    fn dequeue(&mut self, pod: &PodInfo) {
         self.queue.remove(&pod.uid);
+        if let Some(unseen) = self.unseen.remove(&pod.uid).filter(|it| !it.nodes.is_empty()) {
+            unseen.remove_placeholders(pod, &mut self.snapshot);
+            self.queue.wake(Trigger::Capacity);
+        }
+    }
+
+    fn forget(&mut self, pod: &Arc<PodInfo>) {
+        self.dequeue(pod);
         self.nominate(pod, None);
         if let Some(binding) = self.slow_bindings.get(&pod.uid) {
             binding.abort.cancel();

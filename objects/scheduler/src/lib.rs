@@ -6,6 +6,7 @@
 //!
 //! Invariants: each decision sees all earlier decisions, even those not yet written. At most one
 //! task works on a pod's scheduling attempt, and the next attempt begins after that task reports.
+//! Whatever a write may have taken stays reserved until a watch shows what became of the write.
 //!
 //! Must not know: who created the pod, or how its node runs it.
 
@@ -25,7 +26,7 @@ mod watches;
 mod write_error;
 mod writer;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use controller_runtime::context::Context;
@@ -38,9 +39,10 @@ use framework::plugins::volume_binding::VolumeReservations;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::devices::inventory::DeviceInventory;
+use binding::ReservingWrites;
 use failure::FailureReport;
 use queue::{PodQueue, Trigger};
-use snapshot::{PodInfo, Snapshot};
+use snapshot::{PodInfo, Snapshot, UnseenWrites};
 use watches::SchedulerInput;
 use write_error::BindingError;
 use writer::SchedulerWriter;
@@ -83,6 +85,10 @@ struct Scheduler {
     devices: DeviceInventory,
     /// The bindings in progress that wait for volumes or devices, by pod UID.
     slow_bindings: HashMap<String, Arc<Placement>>,
+    /// The UIDs of the pods that have reservations in `volumes` or `devices`.
+    reserving: HashSet<String>,
+    /// The earlier writes of queued pods, by pod UID.
+    unseen: HashMap<String, UnseenWrites>,
     search_start: usize,
 }
 
@@ -98,6 +104,8 @@ impl Scheduler {
             volumes: VolumeReservations::default(),
             devices: DeviceInventory::default(),
             slow_bindings: HashMap::new(),
+            reserving: HashSet::new(),
+            unseen: HashMap::new(),
             search_start: 0,
             config,
         }
@@ -131,8 +139,14 @@ impl Scheduler {
 
     /// Schedules a pod. If scheduling panics, the pod is retried after its backoff.
     async fn schedule_guarded(&mut self, pod: Arc<PodInfo>) {
+        if let Some(unseen) = self.unseen.get(&pod.uid) {
+            unseen.remove_placeholders(&pod, &mut self.snapshot);
+        }
         if supervise::current().guard_async(&pod.key, self.schedule(pod.clone())).await.is_none() {
             self.queue.park(&pod.uid, &[]);
+        }
+        if let Some(unseen) = self.unseen.get(&pod.uid) {
+            unseen.add_placeholders(&pod, &mut self.snapshot);
         }
     }
 
@@ -148,8 +162,11 @@ impl Scheduler {
     }
 
     /// Chooses a placement for the pod. Returns `None` if the pod's ResourceClaims do not exist
-    /// yet.
+    /// yet, or if its last attempt still reserves volumes or devices.
     async fn decide(&mut self, pod: &Arc<PodInfo>) -> Result<Option<Placement>, SchedulingFailure> {
+        if self.reserving.contains(&pod.uid) {
+            return Ok(None);
+        }
         let profile = self.config.profiles.get(pod.scheduler_name());
         let profile = profile.expect("only pods with a profile enter the queue");
         let cycle = Cycle {
@@ -160,6 +177,7 @@ impl Scheduler {
             objects: &self.writer.objects,
             volumes: &self.volumes,
             devices: &self.devices,
+            unseen: self.unseen.get(&pod.uid),
             extenders: self.config.extenders.iter().filter(|it| it.is_interested_in(pod)).collect(),
         };
         if profile.waits_for_claims && dynamic_resources::claims_of(&cycle).is_none() {
@@ -168,6 +186,12 @@ impl Scheduler {
         let attempt = self.queue.begin_attempt(&pod.uid);
         let node = cycle.decide(&mut self.search_start).await;
         attempt.record_search();
+        // A pod that may be bound keeps its devices, so only the same binding can be repeated.
+        if node.as_ref().is_err_and(|failure| failure.claim_to_free.is_some())
+            && let Some(earlier) = cycle.earlier_node()
+        {
+            return Ok(Some(Placement::binding_only(pod.clone(), profile.clone(), earlier)));
+        }
         let placement = Placement::new(&cycle, pod.clone(), profile.clone(), node?);
         Ok(Some(placement?))
     }
@@ -183,23 +207,29 @@ impl Scheduler {
             }
         }
         if placement.is_slow() {
+            self.reserving.insert(placement.pod.uid.clone());
             self.slow_bindings.insert(placement.pod.uid.clone(), placement.clone());
         }
         let health = supervise::current();
         let attempt = self.queue.entry(&placement.pod.uid).and_then(|entry| entry.attempt);
         self.writer.spawn(|writer| async move {
-            let outcome = health.guard_async(&placement.pod.key, placement.write(&writer)).await;
+            let mut writes = ReservingWrites::new(&writer);
+            let outcome =
+                health.guard_async(&placement.pod.key, placement.write(&mut writes)).await;
             let outcome = outcome.unwrap_or(Err(BindingError::Panicked));
             if let (Ok(()), Some(attempt)) = (&outcome, attempt) {
                 attempt.record_binding(placement.pod.scheduler_name());
             }
-            writer.send(SchedulerInput::BindingEnd(placement, outcome));
+            writer.send(SchedulerInput::BindingEnd(placement.clone(), outcome));
+            if placement.is_slow() {
+                writes.settle().await;
+                writer.send(SchedulerInput::WritesSettled(placement));
+            }
         });
     }
 
-    fn end_binding(&mut self, placement: &Placement, outcome: Result<(), BindingError>) {
-        let uid = &placement.pod.uid;
-        self.slow_bindings.remove(uid);
+    fn release_reservations(&mut self, placement: &Placement) {
+        self.reserving.remove(&placement.pod.uid);
         for choice in &placement.volumes {
             self.volumes.release(choice);
             self.queue.wake(Trigger::Storage);
@@ -208,6 +238,11 @@ impl Scheduler {
             self.devices.set_pending(ObjectKey::of(&**claim), None);
             self.apply(SchedulerInput::ResourceClaim(ObjectKey::of(&**claim)));
         }
+    }
+
+    fn end_binding(&mut self, placement: &Placement, outcome: Result<(), BindingError>) {
+        let uid = &placement.pod.uid;
+        self.slow_bindings.remove(uid);
         if placement.abort.is_cancelled() {
             // If the abort came too late, the preemptor has to choose its victims again.
             self.queue.wake(Trigger::Capacity);
@@ -216,6 +251,11 @@ impl Scheduler {
         if let (Err(error), Some(entry)) = (outcome, self.queue.entry(uid)) {
             let pod = entry.pod.clone();
             self.snapshot.remove(uid);
+            let unseen = self.unseen.entry(uid.clone()).or_default();
+            if error.may_be_bound() {
+                unseen.record_binding(&placement.node);
+            }
+            unseen.add_placeholders(&pod, &mut self.snapshot);
             self.queue.wake(Trigger::Capacity);
             self.fail(pod, error.into());
         }

@@ -122,7 +122,7 @@ async fn assumed_pod_holds_node_capacity_until_its_binding_fails() {
     let placement = Arc::new(it.decide(&pod).await.unwrap().unwrap());
     it.start_binding(placement.clone());
     assert!(it.try_pod("q", &web(3, "")).await.contains("1 Insufficient cpu."));
-    it.end_binding(&placement, Err(BindingError::Panicked));
+    it.end_binding(&placement, Err(BindingError::Devices(write_error::WriteError::Timeout)));
     assert_eq!(it.try_pod("r", &web(3, "")).await, "a");
 }
 

@@ -12,6 +12,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::framework::objects::ClusterObjects;
 use crate::framework::placement::Placement;
 use crate::queue::Trigger;
+use crate::snapshot::VictimDeletion;
 use crate::write_error::BindingError;
 
 /// The channel to the scheduler loop. It is unbounded, because informers must not block. The loop
@@ -31,6 +32,14 @@ pub(super) enum SchedulerInput {
     /// An object that plugins read directly from its informer has changed.
     Wake(Trigger),
     BindingEnd(Arc<Placement>, Result<(), BindingError>),
+    /// The caches show what became of all writes to the placement's volumes and devices.
+    WritesSettled(Arc<Placement>),
+    /// A pod has, or may have, deleted a victim. Both are named by UID.
+    Preempted {
+        preemptor: String,
+        victim: String,
+        deletion: VictimDeletion,
+    },
     /// The scheduling failure of the pod with this UID has been written, so the pod can be parked.
     Park(String, Vec<Trigger>),
 }

@@ -1,8 +1,9 @@
 //! The errors that can occur while the scheduler writes a decision to the API server. Their
 //! messages appear in the pod's `PodScheduled` condition.
 
-use controller_runtime::error::message_of;
+use controller_runtime::error::{is_conflict, message_of, status_of};
 use controller_runtime::key::ObjectKey;
+use controller_runtime::leader::LeaseLost;
 use controller_runtime::objects::claims::DeviceBindingError;
 
 use crate::framework::extender::ExtenderError;
@@ -18,10 +19,32 @@ pub(crate) enum BindingError {
     Devices(WriteError),
     #[error(transparent)]
     Extender(#[from] ExtenderError),
-    #[error("running Bind plugin \"DefaultBinder\": {}", message_of(.0))]
-    Bind(kube::Error),
+    #[error(transparent)]
+    LeaseLost(#[from] LeaseLost),
+    #[error("running Bind plugin \"DefaultBinder\": {}", message_of(.error))]
+    Bind { error: kube::Error, follows_extender: bool },
     #[error("the binding panicked")]
     Panicked,
+}
+
+impl BindingError {
+    /// Returns whether the pod may be bound despite the error, now or later. An extender reports
+    /// only text, so none of its errors proves the opposite.
+    pub(crate) fn may_be_bound(&self) -> bool {
+        match self {
+            Self::VolumeWrite(_) | Self::VolumeWait(_) | Self::Devices(_) => false,
+            Self::Bind { error, follows_extender } => {
+                *follows_extender || is_conflict(error) || !is_rejected(error)
+            }
+            Self::Extender(_) | Self::LeaseLost(_) | Self::Panicked => true,
+        }
+    }
+}
+
+/// Returns whether an error proves that a write has no effect. Proxies report a timeout as 408 or
+/// 499.
+pub(crate) fn is_rejected(error: &kube::Error) -> bool {
+    matches!(status_of(error), Some(400..408 | 409..499))
 }
 
 /// The reason why a write failed, or why the wait for its effect ended.
@@ -29,6 +52,9 @@ pub(crate) enum BindingError {
 pub(crate) enum WriteError {
     #[error("{}", message_of(.0))]
     Api(#[from] kube::Error),
+    /// The patch may still take effect, for as long as the object has this resource version.
+    #[error("{}", message_of(.error))]
+    Unknown { error: Box<kube::Error>, patch: Box<serde_json::Value>, version: u64 },
     /// The object was replaced, or every attempt to write it ended in a conflict.
     #[error("{kind} {name:?} has been modified in the meantime")]
     Modified { kind: String, name: String },

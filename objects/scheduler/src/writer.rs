@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_runtime::api::Api;
+use controller_runtime::api::{Api, ApiCall};
 use controller_runtime::context::Context;
 use controller_runtime::error::is_conflict;
 use controller_runtime::informer::InformerKind;
@@ -23,7 +23,7 @@ use crate::framework::extender::Extender;
 use crate::framework::objects::ClusterObjects;
 use crate::snapshot::{PodInfo, nominated_node};
 use crate::watches::{SchedulerInbox, SchedulerInput};
-use crate::write_error::WriteError;
+use crate::write_error::{WriteError, is_rejected};
 
 /// The maximum number of concurrent API calls. It is large enough for the store to commit many
 /// bindings with each sync.
@@ -34,7 +34,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A function that returns the strategic merge patch for an object, or `None` if no change is
 /// needed.
-type PatchBuilder<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, WriteError> + Sync);
+pub(super) type PatchBuilder<'a, K> = &'a (dyn Fn(&K) -> Result<Option<Value>, WriteError> + Sync);
 
 pub(super) struct SchedulerWriter {
     pub(super) context: Context,
@@ -92,17 +92,22 @@ impl SchedulerWriter {
         let _permit = self.calls.acquire().await;
         // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(async {
-            let (name, params) = (cached.name_any(), PatchParams::default());
+            let name = cached.name_any();
             let mut object = cached.clone();
             for _ in 0..CONFLICTS_MAX {
                 let Some(mut patch) = build_patch(&object)? else { return Ok(Box::new(object)) };
                 patch["metadata"]["resourceVersion"] = json!(object.resource_version());
-                let outcome = match patch.get("status") {
-                    Some(_) => api.patch_status(&name, &params, &Patch::Strategic(patch)).await,
-                    None => api.patch(&name, &params, &Patch::Strategic(patch)).await,
-                };
-                if !outcome.as_ref().is_err_and(is_conflict) {
-                    return Ok(Box::new(outcome?));
+                match send_patch(&api, &name, &patch).await {
+                    Ok(stored) => return Ok(Box::new(stored)),
+                    Err(error) if is_conflict(&error) => {}
+                    Err(error) if is_rejected(&error) => return Err(error.into()),
+                    Err(error) => {
+                        return Err(WriteError::Unknown {
+                            error: Box::new(error),
+                            patch: Box::new(patch),
+                            version: version(&object),
+                        });
+                    }
                 }
                 object = api.get(&name).await?;
                 if object.meta().uid != cached.meta().uid {
@@ -148,6 +153,15 @@ impl SchedulerWriter {
         };
         let outcome = tokio::time::timeout(timeout, wait).await;
         outcome.unwrap_or(Err(WriteError::Timeout))
+    }
+}
+
+/// Sends a strategic merge patch to an object, or to its status if the patch has a status.
+pub(super) fn send_patch<K: InformerKind>(api: &Api<K>, name: &str, patch: &Value) -> ApiCall<K> {
+    let body = Patch::Strategic(patch.clone());
+    match patch.get("status") {
+        Some(_) => api.patch_status(name, &PatchParams::default(), &body),
+        None => api.patch(name, &PatchParams::default(), &body),
     }
 }
 

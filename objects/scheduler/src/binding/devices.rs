@@ -9,9 +9,10 @@ use controller_runtime::objects::ownership::is_being_deleted;
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use kube::ResourceExt;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
+use super::ReservingWrites;
 use crate::devices::extended;
 use crate::events::PodEvent;
 use crate::framework::placement::Placement;
@@ -22,9 +23,10 @@ use crate::writer::{SchedulerWriter, version};
 /// Reserves the pod's claims, then waits until the cache shows the reservations and the drivers
 /// report the devices ready.
 pub(super) async fn reserve(
-    writer: &SchedulerWriter,
+    writes: &mut ReservingWrites<'_>,
     placement: &Placement,
 ) -> Result<(), WriteError> {
+    let writer = writes.writer;
     let (pod, timeout) = (&*placement.pod, placement.profile.args.devices.binding_timeout.0);
     let mut written = Vec::new();
     for (claim, allocation) in &placement.devices.claims {
@@ -39,7 +41,7 @@ pub(super) async fn reserve(
         let build_patch = |live: &ResourceClaim| {
             reservation_patch(&claim, live, allocation.as_ref(), pod, writer.context.clock.now())
         };
-        written.push(writer.edit(writer.api(pod), &*claim, &build_patch).await?);
+        written.push(writes.edit(&writer.objects.resource_claims, &*claim, &build_patch).await?);
     }
     if written.iter().any(|claim| {
         claims::devices_are_ready(claim, timeout, writer.context.clock.now()) == Ok(false)
@@ -66,7 +68,8 @@ pub(super) async fn reserve(
     placement.unless_aborted(writer.wait_until(timeout, &all_ready)).await
 }
 
-/// Creates the claim for the pod's extended resources and names it in the pod's status.
+/// Creates the claim for the pod's extended resources, names it in the pod's status, and waits
+/// until the cache has it.
 async fn create(
     writer: &SchedulerWriter,
     placement: &Placement,
@@ -82,6 +85,9 @@ async fn create(
         "requestMappings": placement.devices.mappings,
     } } });
     writer.edit(writer.api(pod), &*pod.object, &|_| Ok(Some(patch.clone()))).await?;
+    let is_cached = || Ok(writer.objects.resource_claims.get(&ObjectKey::of(claim)).is_some());
+    let timeout = placement.profile.args.devices.binding_timeout.0;
+    placement.unless_aborted(writer.wait_until(timeout, &is_cached)).await?;
     Ok(created)
 }
 
@@ -125,6 +131,10 @@ pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
     let entry = json!({ "$patch": "delete", "uid": placement.pod.uid });
     let patch = Patch::Strategic(json!({ "status": { "reservedFor": [entry] } }));
     for (claim, _) in &placement.devices.claims {
+        // The binding of an earlier attempt may have taken effect, and then needs its reservation.
+        if claims::is_reserved_for(claim, &placement.pod.object) {
+            continue;
+        }
         let name = claim.name_any();
         if let Err(error) = api.patch_status(&name, &PatchParams::default(), &patch).await {
             tracing::debug!(claim = name, %error, "cannot remove a reservation");
@@ -132,22 +142,28 @@ pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
     }
 }
 
-/// Deallocates a claim unless another pod uses it, and deletes it if the scheduler created it.
+/// Deallocates a claim unless another pod uses it or it has been allocated anew. Then deletes it if
+/// the scheduler created it.
 pub(crate) async fn free_claim(
     writer: &SchedulerWriter,
     pod: &PodInfo,
     claim: &ResourceClaim,
 ) -> Result<(), WriteError> {
-    let build_patch = |claim: &ResourceClaim| {
-        let is_unused = claims::consumers(claim).iter().all(|consumer| consumer.uid == pod.uid);
+    let build_patch = |live: &ResourceClaim| {
+        let is_unused = claims::consumers(live).iter().all(|consumer| consumer.uid == pod.uid)
+            && claims::allocation(live) == claims::allocation(claim);
         let status = json!({ "allocation": null, "reservedFor": null, "devices": null });
         Ok(is_unused.then(|| json!({ "status": status })))
     };
-    writer.edit(writer.api(pod), claim, &build_patch).await?;
-    if claim.annotations().contains_key(extended::ANNOTATION) {
+    let stored = writer.edit(writer.api(pod), claim, &build_patch).await?;
+    if claims::allocation(&stored).is_none()
+        && claim.annotations().contains_key(extended::ANNOTATION)
+    {
         let _permit = writer.calls.acquire().await;
         let api = writer.api::<ResourceClaim>(pod);
-        let deleted = api.delete(&claim.name_any(), &DeleteParams::default()).await;
+        let same = Preconditions { uid: claim.uid(), resource_version: None };
+        let params = DeleteParams::default().preconditions(same);
+        let deleted = api.delete(&claim.name_any(), &params).await;
         ignore_not_found(deleted)?;
     }
     Ok(())

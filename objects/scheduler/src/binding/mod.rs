@@ -1,10 +1,10 @@
 //! Writes a scheduling decision: first the pod's volumes and devices, then its binding
 //! (`DefaultBinder`).
 //!
-//! Invariant: a pod is bound only after the caches show its volumes and devices as taken, so the
-//! scheduler can drop its reservations then.
+//! Invariant: a pod is bound only after the caches show its volumes and devices as taken.
 
 mod devices;
+mod reserving;
 mod volumes;
 
 use controller_runtime::api::body;
@@ -19,11 +19,13 @@ use crate::write_error::{BindingError, WriteError};
 use crate::writer::SchedulerWriter;
 
 pub(super) use devices::free_claim;
+pub(super) use reserving::ReservingWrites;
 
 impl Placement {
-    pub(super) async fn write(&self, writer: &SchedulerWriter) -> Result<(), BindingError> {
+    pub(super) async fn write(&self, writes: &mut ReservingWrites<'_>) -> Result<(), BindingError> {
+        let writer = writes.writer;
         if self.is_slow() {
-            Box::pin(self.prepare(writer)).await?;
+            Box::pin(self.prepare(writes)).await?;
         }
         let permit = writer.calls.acquire().await;
         // The future is boxed, so that the many tasks that wait for a permit stay small.
@@ -34,10 +36,11 @@ impl Placement {
         Ok(())
     }
 
-    async fn prepare(&self, writer: &SchedulerWriter) -> Result<(), BindingError> {
+    async fn prepare(&self, writes: &mut ReservingWrites<'_>) -> Result<(), BindingError> {
+        let writer = writes.writer;
         writer.write_nomination(&self.pod, Some(&self.node)).await;
-        volumes::bind(writer, self).await?;
-        if let Err(error) = devices::reserve(writer, self).await {
+        volumes::bind(writes, self).await?;
+        if let Err(error) = devices::reserve(writes, self).await {
             devices::unreserve(writer, self).await;
             return Err(BindingError::Devices(error));
         }
@@ -53,8 +56,9 @@ impl Placement {
 
     async fn bind(&self, writer: &SchedulerWriter) -> Result<(), BindingError> {
         let mut extenders = writer.extenders.iter();
-        if let Some(extender) = extenders.find(|it| it.binds() && it.is_interested_in(&self.pod)) {
-            match extender.bind(&self.pod, &self.node).await {
+        let binder = extenders.find(|it| it.binds() && it.is_interested_in(&self.pod));
+        if let Some(extender) = binder {
+            match writer.context.run_fenced(extender.bind(&self.pod, &self.node)).await? {
                 Ok(()) => return Ok(()),
                 Err(error) => extender.fail_unless_ignorable(error)?,
             }
@@ -70,6 +74,6 @@ impl Placement {
         let (pods, params) = (writer.api::<Pod>(&self.pod), PostParams::default());
         let outcome =
             pods.call(|to| to.create_subresource("binding", name, &params, body(&binding))).await;
-        outcome.map_err(BindingError::Bind)
+        outcome.map_err(|error| BindingError::Bind { error, follows_extender: binder.is_some() })
     }
 }

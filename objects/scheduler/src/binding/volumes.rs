@@ -1,34 +1,39 @@
 //! Starts the binding of a pod's claims, and waits until the volume binder has completed it.
 
-use controller_runtime::api::Api;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::recorder::reference_to;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
+use super::ReservingWrites;
 use crate::framework::objects::ClusterObjects;
 use crate::framework::placement::Placement;
 use crate::framework::plugins::volume_binding::{
     SELECTED_NODE, VolumeChoice, is_bound, is_reachable, refers_to, volume_key,
 };
 use crate::write_error::{BindingError, WriteError};
-use crate::writer::{SchedulerWriter, version};
+use crate::writer::version;
 
 pub(super) async fn bind(
-    writer: &SchedulerWriter,
+    writes: &mut ReservingWrites<'_>,
     placement: &Placement,
 ) -> Result<(), BindingError> {
+    let writer = writes.writer;
     let (node, mut versions) = (placement.node.as_str(), Vec::new());
     for VolumeChoice { claim, volume, .. } in &placement.volumes {
         let written = if let Some(volume) = volume {
-            let api = Api::all(writer.context.client.clone());
             let build_patch = |volume: &PersistentVolume| prebind_patch(volume, claim);
-            writer.edit(api, &**volume, &build_patch).await.map(|it| version(&*it))
+            writes
+                .edit(&writer.objects.volumes, &**volume, &build_patch)
+                .await
+                .map(|it| version(&*it))
         } else {
-            let api = writer.api(&placement.pod);
             let build_patch = |claim: &PersistentVolumeClaim| select_node(claim, node);
-            writer.edit(api, &**claim, &build_patch).await.map(|it| version(&*it))
+            writes
+                .edit(&writer.objects.claims, &**claim, &build_patch)
+                .await
+                .map(|it| version(&*it))
         };
         versions.push(written.map_err(BindingError::VolumeWrite)?);
     }

@@ -19,7 +19,7 @@ use super::plugins::{NodeFilter, SchedulerPlugin, dynamic_resources, node_affini
 use super::rejection::{Rejection, RejectionKind, RejectionReason, summary};
 use crate::devices::inventory::DeviceInventory;
 use crate::queue::Trigger;
-use crate::snapshot::{NodeInfo, NodeView, PodInfo, Snapshot};
+use crate::snapshot::{NodeInfo, NodeView, PodInfo, Snapshot, UnseenWrites};
 
 /// The minimum number of feasible nodes to search for, regardless of the percentage of nodes to
 /// score.
@@ -34,6 +34,7 @@ pub(crate) struct Cycle<'a> {
     pub(crate) objects: &'a ClusterObjects,
     pub(crate) volumes: &'a VolumeReservations,
     pub(crate) devices: &'a DeviceInventory,
+    pub(crate) unseen: Option<&'a UnseenWrites>,
     /// The extenders that are interested in the pod.
     pub(crate) extenders: Vec<&'a Extender>,
 }
@@ -100,7 +101,8 @@ impl<'a> Cycle<'a> {
                 Err(rejection) => return Err(self.early_failure(plugin, &rejection, &chain).await),
             }
         }
-        if let Some(node) = self.snapshot.nomination(&self.pod.uid)
+        // A return to the node of a failed binding needs no further placeholder.
+        if let Some(node) = self.snapshot.nomination(&self.pod.uid).or(self.earlier_node())
             && !self.search(&chain, vec![node]).await?.feasible.is_empty()
         {
             return Ok(node);
@@ -125,6 +127,11 @@ impl<'a> Cycle<'a> {
             default_reason,
         );
         Err(self.failure(message, &chain, search).await)
+    }
+
+    /// Returns the node of the pod's last binding whose outcome is unknown, if that node exists.
+    pub(crate) fn earlier_node(&self) -> Option<&'a NodeInfo> {
+        self.snapshot.node(self.unseen?.nodes.last()?)
     }
 
     async fn search(

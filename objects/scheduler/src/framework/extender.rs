@@ -181,7 +181,11 @@ impl Extender {
             return Ok(());
         }
         let describe = |pod: &PodInfo| {
-            if self.node_cache_capable { json!({ "UID": pod.uid }) } else { json!(*pod.object) }
+            if self.node_cache_capable {
+                json!({ "UID": pod.stored_uid() })
+            } else {
+                json!(*pod.object)
+            }
         };
         let mut by_node = Map::new();
         for Preemption { node, victims, budget_violations } in candidates.iter() {
@@ -200,7 +204,7 @@ impl Extender {
             let entry = &field(&response, "NodeNameToMetaVictims")[&candidate.node];
             let victims = items(field(entry, "Pods")).map(|victim| {
                 let pods = &cycle.snapshot.node(&candidate.node)?.pods;
-                pods.iter().find(|pod| *field(victim, "UID") == pod.uid).cloned()
+                pods.iter().find(|pod| *field(victim, "UID") == pod.stored_uid()).cloned()
             });
             candidate.victims = victims.collect::<Option<_>>().unwrap_or_default();
             candidate.budget_violations = field(entry, "NumPDBViolations").as_u64().unwrap_or(0);

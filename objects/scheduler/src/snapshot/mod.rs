@@ -1,13 +1,14 @@
 //! The scheduler's snapshot of the nodes and their pods, updated incrementally.
 //!
 //! Invariants: a pod counts as soon as its node is chosen, before the watch shows its binding. A
-//! pod counts once, on one node. A node's slot is reused only when no placed or nominated pod
-//! refers to it.
+//! pod counts once, on one node, apart from its placeholders (`unseen`). A node's slot is reused
+//! only when no placed or nominated pod refers to it.
 
 mod index;
 mod node;
 mod pod;
 mod resources;
+mod unseen;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ pub(super) use index::{NodeCounts, PodIndex};
 pub(super) use node::{HOSTNAME_LABEL, NodeInfo, NodeView, ZONE_LABEL};
 pub(super) use pod::{AffinityEffect, AffinityRule, PodInfo, nominated_node};
 pub(super) use resources::{Resources, is_sidecar};
+pub(super) use unseen::{UnseenWrites, VictimDeletion};
 
 pub(crate) const DEFAULT_NAME: &str = "default-scheduler";
 

@@ -12,7 +12,7 @@ use super::resources::{Resources, requests};
 
 static EMPTY_SPEC: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct PodInfo {
     pub(crate) object: Arc<Pod>,
     pub(crate) key: ObjectKey,
@@ -66,6 +66,11 @@ impl PodInfo {
 
     pub(crate) fn spec(&self) -> &PodSpec {
         self.object.spec.as_ref().unwrap_or(&EMPTY_SPEC)
+    }
+
+    /// Returns the UID that the API server knows, which differs from `uid` for a placeholder.
+    pub(crate) fn stored_uid(&self) -> &str {
+        self.object.metadata.uid.as_deref().unwrap_or_default()
     }
 
     pub(crate) fn labels(&self) -> &Labels {

@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use super::{Cycle, Rejection, RejectionReason};
 use crate::framework::cycle::{FilterChain, NodeSearch};
 use crate::framework::rejection::{RejectionKind, summary};
-use crate::snapshot::{NodeInfo, PodInfo};
+use crate::snapshot::{NodeInfo, PodInfo, VictimDeletion};
 
 /// The reason in the `DisruptionTarget` condition of a victim.
 pub(crate) const VICTIM_REASON: &str = "PreemptionByScheduler";
@@ -45,12 +45,14 @@ pub(crate) async fn attempt(
     if cycle.pod.spec().preemption_policy.as_deref() == Some("Never") {
         return (unchanged, "not eligible due to preemptionPolicy=Never.".to_owned());
     }
-    if let Some(node) = nominated
-        && nodes.iter().any(|other| other.slot == node.slot)
-        && node.pods.iter().any(|pod| pod.priority < cycle.pod.priority && is_victim(pod))
-    {
+    let waits_for_victims = nominated.is_some_and(|node| {
+        nodes.iter().any(|other| other.slot == node.slot)
+            && node.pods.iter().any(|pod| pod.priority < cycle.pod.priority && is_victim(pod))
+    });
+    let unfinished = nodes.iter().find_map(|node| resume_preemption(cycle, node));
+    if waits_for_victims || unfinished.is_some() {
         let note = "not eligible due to a terminating pod on the nominated node.";
-        return (unchanged, note.to_owned());
+        return (unfinished.or(unchanged), note.to_owned());
     }
     let enough = cycle.profile.args.preemption.candidates_among(nodes.len());
     let start = rand::random_range(0..=nodes.len());
@@ -84,6 +86,20 @@ pub(crate) async fn attempt(
     let note =
         format!("found a potential placement for pod on node {node}, preempting {count} victims");
     (Some(best), note)
+}
+
+/// Returns the pod's earlier preemption on a node, unless the watch shows all of its deletions. The
+/// deletions whose outcome is unknown are to be repeated.
+fn resume_preemption(cycle: &Cycle<'_>, node: &NodeInfo) -> Option<Preemption> {
+    let deletions = &cycle.unseen?.victims;
+    let running = node.pods.iter().filter(|pod| !pod.is_terminating());
+    let mut victims: Vec<_> =
+        running.filter(|pod| deletions.contains_key(pod.stored_uid())).cloned().collect();
+    if victims.is_empty() {
+        return None;
+    }
+    victims.retain(|pod| deletions[pod.stored_uid()] == VictimDeletion::Unknown);
+    Some(Preemption { node: node.name.clone(), victims, budget_violations: 0 })
 }
 
 fn is_victim(pod: &PodInfo) -> bool {
