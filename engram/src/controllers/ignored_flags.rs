@@ -11,7 +11,6 @@ const HTTP_1: &str = "the port serves only HTTP/1.1";
 const LEGACY_SIGNER: &str = "the API rejects new requests for this signer";
 const NO_CACHE: &str = "every request is reviewed";
 const NO_PROFILES: &str = "no profiles are served";
-const NO_RATE_LIMIT: &str = "the client has no rate limit";
 const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const FIXED_METRICS: &str = "the metrics cannot be configured";
 const RECYCLER: &str = "the recycler pod is built in";
@@ -38,9 +37,7 @@ pub(crate) const IGNORED_BY_BOTH: &[Flag] = &[
     ignored("emulated-version", FIXED_FEATURES),
     ignored("feature-gates", FIXED_FEATURES),
     ignored("http2-max-streams-per-connection", HTTP_1),
-    ignored("kube-api-burst", NO_RATE_LIMIT),
     ignored("kube-api-content-type", "requests are sent as JSON"),
-    ignored("kube-api-qps", NO_RATE_LIMIT),
     ignored("log-flush-frequency", FIXED_LOG),
     ignored("log-json-info-buffer-size", FIXED_LOG),
     ignored("log-json-split-stream", FIXED_LOG).switch(),

@@ -9,6 +9,7 @@ mod election_flags;
 pub(crate) mod health;
 mod ignored_flags;
 mod node_flags;
+mod rate_flags;
 mod scheduler_flags;
 mod signing_flags;
 pub(crate) mod threads;
@@ -35,6 +36,7 @@ use self::election_flags::ELECTION_FLAGS;
 use self::health::{HEALTH_FLAGS, HealthSettings};
 use self::ignored_flags::{IGNORED_BY_BOTH, IGNORED_BY_CONTROLLERS};
 use self::node_flags::{NODE_FLAGS, duration, read_node_lifecycle_settings};
+use self::rate_flags::RATE_FLAGS;
 use self::scheduler_flags::SCHEDULER_FLAGS;
 use self::signing_flags::SIGNING_FLAGS;
 use self::worker_flags::WORKER_FLAGS;
@@ -82,9 +84,10 @@ const CONTROLLER_FLAGS: &[Flag] = &[
 ];
 
 /// All flag tables of `engram controllers` and `kube-controller-manager`.
-pub(crate) const TABLES: [&[Flag]; 11] = [
+pub(crate) const TABLES: [&[Flag]; 12] = [
     PROCESS_FLAGS,
     CONTROLLER_FLAGS,
+    RATE_FLAGS,
     ELECTION_FLAGS,
     HEALTH_FLAGS,
     AUTOSCALER_FLAGS,
@@ -97,8 +100,8 @@ pub(crate) const TABLES: [&[Flag]; 11] = [
 ];
 
 /// All flag tables of `kube-scheduler`.
-pub(crate) const SCHEDULER_TABLES: [&[Flag]; 5] =
-    [PROCESS_FLAGS, SCHEDULER_FLAGS, ELECTION_FLAGS, HEALTH_FLAGS, IGNORED_BY_BOTH];
+pub(crate) const SCHEDULER_TABLES: [&[Flag]; 6] =
+    [PROCESS_FLAGS, SCHEDULER_FLAGS, RATE_FLAGS, ELECTION_FLAGS, HEALTH_FLAGS, IGNORED_BY_BOTH];
 
 /// The name under which the program was invoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -193,6 +196,7 @@ impl ControllersSetup {
             CalledAs::Scheduler => scheduler_flags::read(args, &mut options)?,
             _ => read_controller_flags(args, invoked_as, &mut options)?,
         };
+        rate_flags::read(&mut given, &mut options)?;
         options.elections = election_flags::read(&mut given, invoked_as, &options.identity)?;
         let shutdown_timeout = duration(&given, "controller-shutdown-timeout")?;
         Ok(ControllersSetup {

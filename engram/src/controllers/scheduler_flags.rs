@@ -50,11 +50,15 @@ pub(crate) fn read(args: &[String], options: &mut Options) -> Result<GivenFlags>
         *config = SchedulerConfig::parse(&read_file(path)?).map_err(|it| in_file(it.into()))?;
         // Compat: flags override the file's leader election, but the file overrides --kubeconfig.
         let first = take_flags(config, "leaderElection", ELECTION_FIELDS).map_err(in_file)?;
-        let last = take_flags(config, "clientConnection", CONNECTION_FIELDS).map_err(in_file)?;
+        let last = take_connection_flags(config).map_err(in_file)?;
         given = GivenFlags::read(&[&first, args, &last].concat(), &SCHEDULER_TABLES)?;
     }
     config.parked_max = duration(&given, PARKED_MAX)?.unwrap_or(config.parked_max);
     Ok(given)
+}
+
+pub(super) fn take_connection_flags(config: &mut SchedulerConfig) -> Result<Vec<String>> {
+    take_flags(config, "clientConnection", CONNECTION_FIELDS)
 }
 
 /// Takes a section out of the configuration, and returns its fields as flags.

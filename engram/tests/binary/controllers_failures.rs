@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 
+use crate::cluster::rig::wait_until;
 use crate::controllers_isolation::workload;
 use crate::kubernetes::{ApiServer, Kubectl};
 use crate::support::{Process, TIMEOUT, command, engram, free_ports};
@@ -230,6 +231,24 @@ async fn an_unreadable_pod_is_logged_is_not_replaced_and_does_not_stop_other_rep
     cluster.create(&workload("ReplicaSet", "other")).await;
     cluster.kubectl.until("get replicaset other -o jsonpath={.status.replicas}", "1").await;
     assert_eq!(cluster.count_pods("odd").await, 1);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn controller_that_has_used_up_its_rate_delays_neither_the_lease_nor_other_controllers() {
+    let cluster = Proxied::start().await;
+    let flags = ["--controllers=replicaset,job", "--kube-api-qps=0.001", "--kube-api-burst=3"];
+    let _controllers = cluster.start_controllers(&flags).await;
+    let mut set = workload("ReplicaSet", "web");
+    set["spec"]["replicas"] = json!(20);
+    cluster.create(&set).await;
+    cluster.kubectl.until("get pods -o name", "pod/web-").await;
+    cluster.create(&workload("Job", "once")).await;
+    cluster.kubectl.until("get pods -o name", "pod/once-").await;
+    let line = "get lease/engram-controllers -n kube-system -o jsonpath={.spec.renewTime}";
+    let renewed = cluster.kubectl.ok(line).await;
+    wait_until("a renewal", async || cluster.kubectl.ok(line).await != renewed).await;
+    assert!(cluster.count_pods("web").await <= 3);
 }
 
 #[tokio::test]

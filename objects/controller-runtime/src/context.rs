@@ -8,6 +8,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::api::accounts::Accounts;
+use crate::api::rate::RequestRate;
 use crate::clock::Clock;
 use crate::connect::AnonymousClient;
 use crate::health::{Health, supervise};
@@ -66,6 +67,9 @@ pub struct Context {
     /// The tasks that must finish before the process exits. Spawn work here if shutdown must not
     /// interrupt it.
     pub tasks: TaskTracker,
+    /// The client without its rate limit.
+    unlimited: Client,
+    rate: Option<RequestRate>,
     events: EventSink,
     /// The per-controller ServiceAccounts, or `None` if all controllers act as the process's own
     /// user.
@@ -86,6 +90,8 @@ impl Context {
             accounts_by.map(|anonymous_client| Accounts::new(client.clone(), anonymous_client));
         let identity = identity.into();
         Self {
+            unlimited: client.clone(),
+            rate: None,
             client,
             informers,
             workers,
@@ -100,10 +106,29 @@ impl Context {
         }
     }
 
+    /// Returns a copy of the context in which each client has this rate to itself. The shared
+    /// informers are not limited.
+    pub fn with_rate(self, rate: Option<RequestRate>) -> Self {
+        Self { rate, ..self }.with_own_rate()
+    }
+
+    /// Returns a copy of the context whose requests do not count against the rate of this context.
+    pub fn with_own_rate(&self) -> Self {
+        Self { client: self.limit(self.unlimited.clone()), ..self.clone() }
+    }
+
+    fn limit(&self, client: Client) -> Client {
+        match self.rate {
+            Some(rate) => rate.limit(client),
+            None => client,
+        }
+    }
+
     /// Returns a copy of the context with its own event queue, so that a busy controller does not
     /// delay or crowd out the events of the others.
     pub fn with_own_events(&self) -> Self {
-        let events = EventSink::start(self.client.clone(), self.shutdown.clone(), &self.tasks);
+        let events =
+            EventSink::start(self.with_own_rate().client, self.shutdown.clone(), &self.tasks);
         Self { events, ..self.clone() }
     }
 
@@ -114,13 +139,17 @@ impl Context {
                 self.shutdown.clone().run_until_cancelled_owned(accounts.create_ahead(name)),
             );
         }
-        Self { client: self.client_of(name), ..self }
+        Self { unlimited: self.unlimited_client_of(name), ..self }.with_own_rate()
     }
 
     /// Returns a client for `account`, or the shared client if per-controller accounts are off.
     /// This is for work that a different controller does in Kubernetes.
     pub fn client_of(&self, account: &'static str) -> Client {
-        self.accounts.as_ref().map_or_else(|| self.client.clone(), |all| all.client(account))
+        self.limit(self.unlimited_client_of(account))
+    }
+
+    fn unlimited_client_of(&self, account: &'static str) -> Client {
+        self.accounts.as_ref().map_or_else(|| self.unlimited.clone(), |all| all.client(account))
     }
 
     /// Runs a write that does not use [`Self::client`], and only while this process leads.

@@ -50,7 +50,7 @@ impl SchedulerWriter {
     pub(super) fn new(context: Context, extenders: Arc<[Extender]>, inbox: SchedulerInbox) -> Self {
         Self {
             objects: ClusterObjects::watch(&context, &inbox),
-            events: PodEvents::start(&context),
+            events: PodEvents::start(&context.with_own_rate()),
             calls: Semaphore::new(CALLS_MAX),
             changes: watch::Sender::new(()),
             context,

@@ -10,6 +10,7 @@ pub mod discovery;
 pub mod disrupt;
 pub(crate) mod json;
 pub mod paths;
+pub mod rate;
 pub mod requests;
 pub mod reviews;
 mod update;

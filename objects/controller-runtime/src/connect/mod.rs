@@ -21,6 +21,7 @@ use kube::{Client, Config};
 use self::tls::TlsSource;
 
 pub use transport::ResponseBytesMax;
+pub(crate) use transport::is_watch;
 pub use user::UserConfig;
 
 /// A client for the API server that sends no credentials.

@@ -154,6 +154,6 @@ fn describe_root_cause(error: &dyn std::error::Error) -> String {
     }
 }
 
-fn is_watch(uri: &Uri) -> bool {
+pub(crate) fn is_watch(uri: &Uri) -> bool {
     uri.query().is_some_and(|query| query.split('&').any(|part| part == "watch=true"))
 }

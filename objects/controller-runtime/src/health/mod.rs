@@ -47,6 +47,7 @@ pub struct TaskHealth {
     pub(crate) unreadable_objects: AtomicU64,
     pub(crate) has_stopped: AtomicBool,
     pub(crate) watch_failing_since: Mutex<Option<Instant>>,
+    throttled_at: Mutex<Option<Instant>>,
     pools: Mutex<Vec<Weak<WorkerPool>>>,
 }
 
@@ -165,9 +166,17 @@ impl TaskHealth {
         pool
     }
 
+    /// Records that a request waits for its rate limit, which explains why the workers are slow.
+    pub(crate) fn record_throttling(&self) {
+        *self.throttled_at.lock() = Some(Instant::now());
+    }
+
     fn fault(&self) -> Option<&'static str> {
         if self.has_stopped.load(Relaxed) {
             return Some("it has stopped after a panic");
+        }
+        if self.throttled_at.lock().is_some_and(|at| at.elapsed() < STUCK_AFTER) {
+            return None;
         }
         let is_stuck = self.pools.lock().iter().filter_map(Weak::upgrade).any(|it| it.is_stuck());
         is_stuck.then_some("all its workers are stuck")

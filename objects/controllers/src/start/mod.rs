@@ -90,7 +90,7 @@ async fn run_now(client: Client, terms: Vec<Term>, options: Options, shutdown: C
 }
 
 async fn start(controller: &Controller, context: Context, options: Arc<Options>) {
-    let mut context = context.with_own_events();
+    let mut context = context.with_rate(options.rate_of(controller.name)).with_own_events();
     context.workers = options.workers_of(controller.name);
     if let Some(account) = controller.account {
         context = context.with_account(account);

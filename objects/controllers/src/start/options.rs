@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::rate::RequestRate;
 use controller_runtime::connect::AnonymousClient;
 use controller_runtime::health::Health;
 use controller_runtime::leader::Election;
@@ -34,6 +35,10 @@ pub struct Options {
     pub workers: usize,
     /// The controllers whose number of workers differs from `workers`, by name.
     pub workers_by_controller: BTreeMap<&'static str, usize>,
+    /// The limit on the requests of each controller.
+    pub rate: Option<RequestRate>,
+    /// The limit on the requests of the scheduler.
+    pub scheduler_rate: Option<RequestRate>,
     /// The pause between the starts of two controllers.
     pub start_interval: Duration,
     /// The leases that this process must hold while it runs the controllers. At least one is
@@ -90,6 +95,8 @@ impl Default for Options {
             workers: 5,
             // The garbage collector spends most of its time waiting for the server.
             workers_by_controller: [("garbage-collector-controller", 20)].into(),
+            rate: None,
+            scheduler_rate: None,
             start_interval: Duration::ZERO,
             elections: Vec::new(),
             identity: new_identity(),
@@ -115,6 +122,19 @@ impl Options {
     /// Returns the number of workers of the named controller.
     pub fn workers_of(&self, controller: &str) -> usize {
         self.workers_by_controller.get(controller).copied().unwrap_or(self.workers)
+    }
+
+    /// Returns the rate limit of the named controller. *Source*: kube-controller-manager's factors.
+    pub(super) fn rate_of(&self, controller: &str) -> Option<RequestRate> {
+        let (qps, burst) = match controller {
+            "scheduler" => return self.scheduler_rate,
+            // These nodes stand for many kubelets, and would be lost if their heartbeats waited.
+            "simulated-nodes" => return None,
+            "namespace-controller" | "storage-version-migrator-controller" => (20.0, 100),
+            "garbage-collector-controller" => (2.0, 1),
+            _ => (1.0, 1),
+        };
+        self.rate.map(|it| RequestRate { qps: it.qps * qps, burst: it.burst.saturating_mul(burst) })
     }
 
     /// Selects controllers like kube-controller-manager's `--controllers`: `*` enables all default
