@@ -253,6 +253,18 @@ async fn controller_that_has_used_up_its_rate_delays_neither_the_lease_nor_other
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
+async fn replica_set_whose_pods_keep_failing_is_slowed_down() {
+    let cluster = Proxied::start().await;
+    cluster.set_rule(|_, _| Some(ProxyFault::Rewrite(r#""Pending""#, r#""Failed""#)));
+    let _controllers = cluster.start_controllers(&["--controllers=replicaset"]).await;
+    let began = std::time::Instant::now();
+    cluster.create(&workload("ReplicaSet", "web")).await;
+    wait_until("replacements", async || cluster.count_pods("web").await >= 28).await;
+    assert!(cluster.count_pods("web").await as u64 <= 23 + began.elapsed().as_secs());
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
 async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let (_dev, _) = Process::dev(folder.path(), port, &["--sim-nodes", "0"]).await;

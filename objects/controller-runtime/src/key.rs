@@ -29,7 +29,8 @@ impl ObjectKey {
         Self::from_meta(object.meta())
     }
 
-    pub(crate) fn from_meta(meta: &ObjectMeta) -> Self {
+    /// Returns the key of the object that has this metadata.
+    pub fn from_meta(meta: &ObjectMeta) -> Self {
         Self {
             namespace: meta.namespace.clone().unwrap_or_default(),
             name: meta.name.clone().unwrap_or_default(),

@@ -8,6 +8,7 @@
 
 pub(crate) mod claim;
 pub(crate) mod expectations;
+mod rate;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -25,7 +26,10 @@ use futures::stream::{self, StreamExt};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use kube::{Client, Resource};
+use rate::CreationRates;
 use serde::Deserialize;
+
+pub(crate) use rate::PodDemand;
 
 /// The maximum number of concurrent requests. Each uses its own connection.
 pub(crate) const CALLS_MAX: usize = 32;
@@ -37,37 +41,8 @@ const TEMPLATE_BYTES_MAX: usize = 512 * 1024;
 /// The minimum interval between two reconciliations of an owner while its pods change.
 const PACE: Duration = Duration::from_millis(20);
 
-/// Limits the pod creation rate of an owner that wants so many pods that they could exhaust memory
-/// within minutes. Other owners are not limited.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct CreationRate {
-    is_limited: bool,
-}
-
-impl CreationRate {
-    const UNLIMITED_PODS_MAX: i32 = 20_000;
-    /// The pod creation rate of a limited owner. *Source*: the default of kube-controller-manager's
-    /// `--kube-api-qps`.
-    const PODS_PER_SECOND: usize = 20;
-
-    /// Returns the creation rate for an owner that wants `wanted` pods at a time.
-    pub(crate) fn for_pod_count(wanted: i32) -> Self {
-        Self { is_limited: wanted > Self::UNLIMITED_PODS_MAX }
-    }
-
-    /// Returns how many of the missing pods one reconcile may create.
-    pub(crate) fn limit(self, missing: usize) -> usize {
-        if self.is_limited { missing.min(Self::PODS_PER_SECOND) } else { missing }
-    }
-
-    /// Sleeps for the time that `created` creations take at this rate, which is at most one second.
-    pub(crate) async fn pause(self, created: usize) {
-        if self.is_limited {
-            let share = self.limit(created) as f64 / Self::PODS_PER_SECOND as f64;
-            tokio::time::sleep(Duration::from_secs_f64(share)).await;
-        }
-    }
-}
+/// The interval at which an owner that has exceeded its creation rate gets more pods.
+const LIMITED_PACE: Duration = Duration::from_secs(1);
 
 /// Maps a pod to the keys of the owners that a controller must reconcile.
 pub(crate) trait PodOwners {
@@ -88,6 +63,7 @@ pub(crate) struct OwnedPods {
     pub(crate) expectations: Expectations,
     /// The owners to reconcile.
     pub(crate) queue: Queue<ObjectKey>,
+    rates: CreationRates,
 }
 
 /// The part of a creation response that is parsed, which is only the pod's name.
@@ -104,7 +80,30 @@ struct NewPodName {
 impl OwnedPods {
     /// Creates the state with no expectations and an empty queue.
     pub(crate) fn new(client: Client, recorder: Recorder) -> Self {
-        Self { client, recorder, expectations: Expectations::default(), queue: Queue::paced(PACE) }
+        Self {
+            client,
+            recorder,
+            expectations: Expectations::default(),
+            queue: Queue::paced(PACE),
+            rates: CreationRates::default(),
+        }
+    }
+
+    /// Returns how many of its missing pods an owner may create now, and queues it for the rest.
+    pub(crate) fn limit_creations(
+        &self,
+        owner: &impl Resource,
+        demand: PodDemand,
+        missing: usize,
+    ) -> usize {
+        if missing == 0 {
+            return 0;
+        }
+        let allowed = self.rates.count_allowed(owner.meta(), demand);
+        if allowed < missing {
+            self.queue.add_batched(ObjectKey::from_meta(owner.meta()), LIMITED_PACE);
+        }
+        allowed.min(missing)
     }
 
     /// Updates the expectations and queues the owners that a pod change affects.
@@ -113,6 +112,7 @@ impl OwnedPods {
             Change::Added(pod) if is_being_deleted(&pod.metadata) => self.gone(owners, pod),
             Change::Added(pod) => match owners.owner_of(pod) {
                 Some(owner) => {
+                    self.rates.record_creation(&owner);
                     self.expectations.creation_seen(&owner);
                     self.queue.add(owner);
                 }

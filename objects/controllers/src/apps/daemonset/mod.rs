@@ -29,8 +29,8 @@ use tokio::time::Instant;
 
 use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory};
 use super::workload::{self, Availability, RECHECK, label, unless_zero};
-use crate::pod_control::OwnedPods;
 use crate::pod_control::claim::claim_all;
+use crate::pod_control::{OwnedPods, PodDemand};
 use hosts::DaemonHosts;
 use plan::DaemonLayout;
 use restarts::RestartDelays;
@@ -140,8 +140,9 @@ impl DaemonSets {
             plan = layout.update();
         }
         plan.delete.truncate(BURST);
-        let (count, build_pod) =
-            (plan.create.len().min(BURST), |at: usize| template.pod_for(plan.create[at]));
+        let demand = PodDemand::replicas(self.nodes.count().try_into().unwrap_or(i32::MAX));
+        let count = self.own.limit_creations(set, demand, plan.create.len()).min(BURST);
+        let build_pod = |at: usize| template.pod_for(plan.create[at]);
         let created = self.own.create(&key, set, &set.spec.template, count, &build_pod).await;
         self.own.delete(&key, set, &plan.delete).await?;
         created.map(|()| delays.into_iter().min())

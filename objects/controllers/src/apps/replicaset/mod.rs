@@ -29,7 +29,7 @@ use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 
 use super::workload::{self, Availability, RECHECK};
 use crate::pod_control::claim::claim_all;
-use crate::pod_control::{CreationRate, OwnedPods};
+use crate::pod_control::{OwnedPods, PodDemand};
 use kinds::ReplicaKind;
 
 /// The maximum number of pods created or deleted in one reconciliation of a ReplicaSet.
@@ -107,15 +107,13 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         active: &[Arc<Pod>],
     ) -> Result<(), Error> {
         let wanted = set.spec.replicas.unwrap_or(1);
-        let rate = CreationRate::for_pod_count(wanted);
+        let demand = PodDemand::replicas(wanted);
         let wanted = usize::try_from(wanted).unwrap_or_default();
         if active.len() < wanted {
             let template = set.spec.template.clone().unwrap_or_default();
             let build_pod = |_| pods::from_template(set, controller_reference(owner), &template);
-            let count = rate.limit(wanted - active.len()).min(BURST);
-            self.own.create(key, owner, &template, count, &build_pod).await?;
-            rate.pause(count).await;
-            Ok(())
+            let count = self.own.limit_creations(owner, demand, wanted - active.len()).min(BURST);
+            self.own.create(key, owner, &template, count, &build_pod).await
         } else if active.len() > wanted {
             let count = (active.len() - wanted).min(BURST);
             let victims =

@@ -28,7 +28,7 @@ use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory, template_o
 use super::workload::{self, Availability, RECHECK, label};
 use crate::own_writes::OwnWrites;
 use crate::pod_control::claim::claim_eligible;
-use crate::pod_control::{CreationRate, OwnedPods, creations_max, slow_start};
+use crate::pod_control::{OwnedPods, PodDemand, creations_max, slow_start};
 use plan::{NumberedPods, StatefulPlan};
 
 /// Runs the StatefulSet controller until shutdown.
@@ -134,10 +134,9 @@ impl StatefulSets {
         for pod in &plan.repair {
             self.repair_pod(set, pod).await?;
         }
-        let rate = CreationRate::for_pod_count(set.spec.replicas.unwrap_or(1));
-        let ordinals = &plan.create[..rate.limit(plan.create.len())];
+        let demand = PodDemand::replicas(set.spec.replicas.unwrap_or(1));
+        let ordinals = &plan.create[..self.own.limit_creations(set, demand, plan.create.len())];
         self.create_pods(set, ordinals, revisions).await?;
-        rate.pause(ordinals.len()).await;
         for pod in &plan.surplus {
             self.set_claim_owners(set, pod).await?;
         }

@@ -49,7 +49,7 @@ use kube::{Resource, ResourceExt};
 use serde_json::json;
 
 use crate::pod_control::claim::claim_tracked;
-use crate::pod_control::{CreationRate, OwnedPods, PodOwners};
+use crate::pod_control::{OwnedPods, PodDemand, PodOwners};
 use finalizers::{Precondition, add_finalizer, remove_finalizer};
 use memory::JobMemory;
 use orphans::Orphans;
@@ -222,12 +222,11 @@ impl Jobs {
             self.own.delete(key, job, &delete).await?;
         }
         let parallelism = view.spec.parallelism.unwrap_or(1);
-        let rate =
-            CreationRate::for_pod_count(parallelism.min(view.spec.completions.unwrap_or(i32::MAX)));
-        let created = rate.limit(changes.create.len());
+        let total = view.spec.completions.unwrap_or(parallelism);
+        let demand = PodDemand { at_once: parallelism.min(total), total };
+        let created = self.own.limit_creations(job, demand, changes.create.len());
         let build_pod = |at: usize| template::build_pod(job, &changes.create[at]);
         self.own.create(key, job, &view.spec.template, created, &build_pod).await?;
-        rate.pause(created).await;
         Ok((created, delete))
     }
 
