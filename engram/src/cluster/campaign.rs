@@ -7,9 +7,11 @@
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use controller_runtime::Client;
+use anyhow::Result;
 use controllers::Options;
 use tokio_util::sync::CancellationToken;
+
+use crate::controllers::connection::ApiServerConnection;
 
 /// A second loss within this time doubles the lease. A single loss is normal in a partition.
 const REPEATED_WITHIN: Duration = Duration::from_secs(120);
@@ -18,7 +20,13 @@ const HALVED_AFTER: Duration = Duration::from_secs(600);
 const FACTOR_MAX: u32 = 8;
 
 /// Campaigns, and runs the controllers while this server leads, until `shutdown`.
-pub(crate) async fn run(client: Client, options: Options, shutdown: CancellationToken) {
+pub(crate) async fn run(
+    connection: ApiServerConnection,
+    mut options: Options,
+    shutdown: CancellationToken,
+) -> Result<()> {
+    let (client, anonymous, _) = connection.connect_directly().await?;
+    options.accounts_by = Some(anonymous);
     let (mut factor, mut lost_at) = (1, None);
     while !shutdown.is_cancelled() {
         let (mut options, stop) = (options.clone(), shutdown.child_token());
@@ -41,4 +49,5 @@ pub(crate) async fn run(client: Client, options: Options, shutdown: Cancellation
             tracing::warn!(factor, "the controllers lost their lease again; using a longer lease");
         }
     }
+    Ok(())
 }

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::folder::LocalServer;
 use super::records::StoreClient;
+use crate::controllers::watchdog::Watchdog;
 
 /// How far a server has got with its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +32,7 @@ pub(crate) struct ServerContext {
     pub(crate) stage: watch::Sender<StartStage>,
     /// The manifests that are not applied, each with its file and the cause.
     pub(crate) manifest_problems: watch::Sender<Vec<String>>,
+    pub(crate) watchdog: Watchdog,
     /// Cancelled when the server begins to stop.
     pub(crate) shutdown: CancellationToken,
     pub(crate) failures: mpsc::Sender<anyhow::Error>,

@@ -47,24 +47,23 @@ pub(crate) async fn run(
     connections: Connections,
     ready: oneshot::Sender<()>,
 ) -> Result<()> {
-    let KubernetesParts { mut apiserver, controllers: mut manager, node } = parts;
+    let KubernetesParts { mut apiserver, controllers: manager, node } = parts;
     for warning in apiserver.component.warnings.iter().chain(&manager.component.warnings) {
         tracing::warn!("{warning}");
     }
     let options = &mut apiserver.options;
-    options.more_checks =
-        Health::new(vec![Arc::new(ControllersCheck(manager.options.health.clone()))]);
+    options.more_checks = Health::new(vec![Arc::new(ControllersCheck(context.watchdog.clone()))]);
     let drain_timeout = DRAIN_TIMEOUT + options.shutdown_delay + options.shutdown_watch_period;
     let starting = start_apiserver(&context, &member, apiserver, connections);
     let Some(server) = context.shutdown.run_until_cancelled(starting).await.transpose()? else {
         return Ok(());
     };
     let (client, ..) = manager.connection.connect_directly().await?;
-    let (own_client, anonymous, _) = manager.connection.connect_directly().await?;
-    manager.options.accounts_by = Some(anonymous);
     let stop = CancellationToken::new();
-    let campaign = super::campaign::run(own_client, manager.options, stop.clone());
-    let campaign = crate::controllers::threads::spawn(campaign)?;
+    let campaign = context.watchdog.clone().spawn(stop.clone(), move |health, stop| {
+        let options = controllers::Options { health, ..manager.options.clone() };
+        super::campaign::run(manager.connection.clone(), options, stop)
+    });
     start_admitting_nodes(&context, node.as_ref().and_then(HostFlags::own_node));
     let routing = node.is_none().then(|| start_routing(&context, &client)).flatten();
     let mut node_task = None;

@@ -30,6 +30,7 @@ use super::management::service;
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
+use crate::controllers::watchdog::Watchdog;
 use crate::node::{HostFlags, stop_leftover_pods};
 use crate::server::repair::{RepairGranted, load_contacts};
 use crate::server::wiring::{MemberProcess, Sidecar};
@@ -93,6 +94,7 @@ pub(crate) async fn run(
         manifest_problems: watch::Sender::default(),
         repair: watch::Sender::default(),
         stage: watch::Sender::new(StartStage::Starting),
+        watchdog: Watchdog::default(),
         shutdown: CancellationToken::new(),
         failures,
     });

@@ -19,7 +19,7 @@ use crate::component::flags::GivenFlags;
 const ACCOUNT_FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The address of the API server and the credentials for it.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct ApiServerConnection {
     /// The file from which the kubeconfig was read, if any.
     path: Option<PathBuf>,

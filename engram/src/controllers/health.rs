@@ -1,5 +1,5 @@
 //! Serves the health checks and metrics of the controllers: over HTTPS for `engram controllers`,
-//! and as one check of the API server in `engram dev`.
+//! and as one check of the API server in `engram dev` and `engram cluster`.
 //!
 //! Invariant: only the paths of `--authorization-always-allow-paths` are served without a token
 //! that the API server authorizes.
@@ -37,6 +37,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
 use super::CalledAs;
+use super::watchdog::Watchdog;
 use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The default ports for health checks and metrics. Compat: these are the ports of
@@ -71,7 +72,7 @@ pub(crate) const HEALTH_FLAGS: &[Flag] = &[
 
 /// The `controllers` health check of an API server that runs in the same process as the
 /// controllers.
-pub(crate) struct ControllersCheck(pub(crate) Health);
+pub(crate) struct ControllersCheck(pub(crate) Watchdog);
 
 impl HealthCheck for ControllersCheck {
     fn name(&self) -> &'static str {
@@ -79,7 +80,8 @@ impl HealthCheck for ControllersCheck {
     }
 
     fn fault(&self) -> Option<String> {
-        describe_faults(self.0.controller_faults().into_iter().chain(self.0.watch_faults()))
+        // A failing watch does not count, or one unreadable resource would fail `/readyz`.
+        self.0.stall().or_else(|| describe_faults(self.0.health().controller_faults().into_iter()))
     }
 
     fn is_vital(&self) -> bool {
@@ -87,11 +89,13 @@ impl HealthCheck for ControllersCheck {
     }
 
     fn metrics(&self) -> Vec<MetricFamily> {
-        self.0.metrics()
+        self.0.health().metrics()
     }
 }
 
-fn describe_faults(checks: impl Iterator<Item = (String, Option<&'static str>)>) -> Option<String> {
+pub(crate) fn describe_faults(
+    checks: impl Iterator<Item = (String, Option<&'static str>)>,
+) -> Option<String> {
     let faults = checks.filter_map(|(name, fault)| Some(format!("{name}: {}", fault?)));
     Some(faults.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
 }

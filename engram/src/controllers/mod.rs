@@ -13,6 +13,7 @@ mod rate_flags;
 mod scheduler_flags;
 mod signing_flags;
 pub(crate) mod threads;
+pub(crate) mod watchdog;
 mod worker_flags;
 
 use std::ffi::OsString;

@@ -24,7 +24,8 @@ use super::containers::create_storage_class;
 use super::options::Options;
 use super::signing;
 use crate::controllers::health::ControllersCheck;
-use crate::controllers::threads::{self, NestedRuntime};
+use crate::controllers::threads::NestedRuntime;
+use crate::controllers::watchdog::Watchdog;
 use crate::help;
 use crate::node::{Enrolment, NodeHost, NodeTask};
 
@@ -126,8 +127,8 @@ async fn start(
 ) -> Result<(Server, CancellationToken, JoinHandle<()>)> {
     let began = Instant::now();
     crate::component::process::publish([].into());
-    let health = controller_runtime::health::Health::default();
-    let more_checks = Health::new(vec![Arc::new(ControllersCheck(health.clone()))]);
+    let watchdog = Watchdog::default();
+    let more_checks = Health::new(vec![Arc::new(ControllersCheck(watchdog.clone()))]);
     let (mut apiserver, storage) = (serve::Options { more_checks, ..apiserver }, storage()?);
     options.fork.start(&options.data_dir, &*storage, &mut apiserver).await?;
     let cert_dir = apiserver.cert_dir.clone();
@@ -136,12 +137,10 @@ async fn start(
     let client = connect::connect(&kubeconfig, None).await?;
     let mut controllers = controllers::Options {
         sim_nodes: options.sim_nodes,
-        health,
         // A fixed identity lets a restart after a crash proceed without waiting for the old lease
         // to expire.
         identity: "engram-dev".to_owned(),
         elections: vec![Election::new("kube-controller-manager", "engram-dev", LEASE_DURATION)],
-        accounts_by: Some(connect::connect_anonymously(&kubeconfig, None).await?),
         ..controllers::Options::default()
     };
     signing::follow_folder(&cert_dir, &mut controllers)?;
@@ -149,9 +148,16 @@ async fn start(
     let deadline = tokio::time::Instant::now() + STARTUP_TIMEOUT;
     let ready = tokio::time::timeout_at(deadline, server.ready()).await.is_ok();
     let shutdown = CancellationToken::new();
-    let own_client = connect::connect(&kubeconfig, None).await?;
-    let running =
-        threads::spawn(controllers::run_campaigning(own_client, controllers, shutdown.clone()))?;
+    let running = watchdog.spawn(shutdown.clone(), move |health, stop| {
+        let mut options = controllers::Options { health, ..controllers.clone() };
+        let kubeconfig = kubeconfig.clone();
+        async move {
+            options.accounts_by = Some(connect::connect_anonymously(&kubeconfig, None).await?);
+            let client = connect::connect(&kubeconfig, None).await?;
+            controllers::run_campaigning(client, options, stop).await;
+            Ok(())
+        }
+    });
     let first_pod = tokio::time::timeout_at(deadline, wait_for_default_account(&client)).await;
     let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     if ready && matches!(first_pod, Ok(Ok(()))) {

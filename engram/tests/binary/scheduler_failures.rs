@@ -28,7 +28,7 @@ const VOLUMES: &str = "
 ";
 
 /// Adds a node with four CPUs.
-pub(crate) async fn add_node(kubectl: &Kubectl, name: &str) {
+async fn add_node(kubectl: &Kubectl, name: &str) {
     let status = json!({"allocatable": {"cpu": "4", "pods": "110"}});
     let node =
         json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": status});

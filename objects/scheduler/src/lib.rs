@@ -93,9 +93,10 @@ struct Scheduler {
 }
 
 impl Scheduler {
-    fn new(context: Context, config: SchedulerConfig) -> Self {
+    fn new(context: Context, mut config: SchedulerConfig) -> Self {
         let (sender, inbox) = unbounded_channel();
-
+        // Each run connects to the extenders anew, because a client ends with its runtime.
+        config.extenders = config.extenders.iter().cloned().collect();
         Self {
             inbox,
             writer: Arc::new(SchedulerWriter::new(context, config.extenders.clone(), sender)),

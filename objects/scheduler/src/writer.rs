@@ -11,6 +11,7 @@ use controller_runtime::context::Context;
 use controller_runtime::error::is_conflict;
 use controller_runtime::informer::InformerKind;
 use controller_runtime::objects::pods;
+use futures::FutureExt as _;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
@@ -66,7 +67,8 @@ impl SchedulerWriter {
         F: Future<Output = ()> + Send + 'static,
     {
         let shutdown = self.context.shutdown.clone();
-        self.context.tasks.spawn(shutdown.run_until_cancelled_owned(Box::pin(task(self.clone()))));
+        let task = shutdown.run_until_cancelled_owned(Box::pin(task(self.clone())));
+        self.context.spawn(task.map(drop));
     }
 
     pub(super) fn send(&self, input: SchedulerInput) {

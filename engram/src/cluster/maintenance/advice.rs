@@ -21,6 +21,9 @@ pub(super) fn list_problems(
     for ((_, contact), status) in survey.servers().zip(servers) {
         let is_local = contact.server.id == local.state.server.id;
         problems.extend(describe_server(contact, status, is_local, url.as_deref()));
+        if let Some(cause) = contact.report().and_then(|it| it.controllers_stall.as_ref()) {
+            problems.push(format!("The controllers of {} are stuck: {cause}.", status.name));
+        }
     }
     let foreign = survey.roster.voters.saturating_sub(survey.voters().count());
     if foreign > 0 {
@@ -115,6 +118,15 @@ pub(super) fn list_warnings(local: &LocalServer, survey: &Survey) -> Vec<String>
         warnings.extend(problems.map(|text| format!("Manifests on {}: {text}", server.name)));
         let of_backups = contact.report().into_iter().flat_map(|it| &it.backup_warnings);
         warnings.extend(of_backups.map(|text| format!("Backup on {}: {text}.", server.name)));
+        if let Some(faults) = contact.report().and_then(|it| it.watch_faults.as_ref()) {
+            warnings.push(format!("Controllers on {}: {faults}.", server.name));
+        }
+        let recovered = contact.report().filter(|it| it.controllers_stall.is_none());
+        if let Some(cause) = recovered.and_then(|it| it.controllers_restart.as_ref()) {
+            let name = &server.name;
+            warnings
+                .push(format!("{name} restarted its controllers within the last day: {cause}."));
+        }
         if clock_skew_s.unsigned_abs() > CLOCK_SKEW_MAX_S {
             warnings.push(format!(
                 "The clock of {} differs from this machine's by {clock_skew_s} s.",

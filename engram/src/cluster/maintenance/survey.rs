@@ -16,6 +16,7 @@ use crate::cluster::folder::{LocalServer, ServerState};
 use crate::cluster::management::CONNECT_TIMEOUT;
 use crate::cluster::settings::ServerRecord;
 use crate::cluster::{keys, probe};
+use crate::controllers::health::describe_faults;
 
 const BACKUP_GAP_MAX: Duration = Duration::from_secs(30);
 
@@ -39,6 +40,12 @@ pub(crate) struct ServerReport {
     pub(super) setting_problems: Vec<String>,
     #[serde(default)]
     pub(super) backup_warnings: Vec<String>,
+    /// The reason why the controllers or the scheduler make no progress.
+    pub(super) controllers_stall: Option<String>,
+    /// The reason why they were restarted within the last day.
+    pub(super) controllers_restart: Option<String>,
+    /// The resources that the controllers cannot watch, each with the cause.
+    pub(super) watch_faults: Option<String>,
     pub(super) roster: Roster,
     pub(super) has_leader: bool,
     pub(super) is_leader: bool,
@@ -74,6 +81,9 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         roster: Roster::read(member, Roster::load(&context.local.folder).as_ref())?,
         setting_problems: list_setting_problems(context, member),
         backup_warnings: member.archivers().iter().filter_map(describe_backup_warning).collect(),
+        controllers_stall: context.watchdog.stall(),
+        watch_faults: describe_faults(context.watchdog.health().watch_faults().into_iter()),
+        controllers_restart: context.watchdog.recent_restart(),
         has_leader: leadership.leader.is_some(),
         is_leader: leadership.is_leader,
         last_entry: (last.term, last.index),

@@ -9,3 +9,4 @@ mod repair;
 pub(crate) mod rig;
 mod security;
 mod settings;
+mod stalls;

@@ -5,6 +5,7 @@
 //!
 //! Must not know: how checks and metrics are served.
 
+pub mod progress;
 pub mod supervise;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use instrumentation::{Family, MetricFamily};
 use parking_lot::Mutex;
+use progress::TaskProgress;
 use tokio::time::Instant;
 
 /// Workers are stuck if all of them are busy, and none has taken new work for this long.
@@ -30,6 +32,7 @@ pub struct Health(Arc<ProcessHealth>);
 #[derive(Debug, Default)]
 struct ProcessHealth {
     is_leading: AtomicBool,
+    heartbeat: TaskProgress,
     controllers: Mutex<TaskTable>,
     /// The health of the shared informers, keyed by resource.
     watches: Mutex<TaskTable>,
@@ -48,6 +51,7 @@ pub struct TaskHealth {
     pub(crate) has_stopped: AtomicBool,
     pub(crate) watch_failing_since: Mutex<Option<Instant>>,
     throttled_at: Mutex<Option<Instant>>,
+    tasks: Mutex<Vec<Weak<TaskProgress>>>,
     pools: Mutex<Vec<Weak<WorkerPool>>>,
 }
 
@@ -192,6 +196,7 @@ impl WorkerPool {
     /// Marks a worker as busy until the result is dropped.
     pub fn mark_busy(&self, worker: usize) -> BusyWorker<'_> {
         self.0.lock()[worker] = Some(Instant::now());
+        progress::set_busy(true);
         BusyWorker(self, worker)
     }
 
@@ -203,5 +208,6 @@ impl WorkerPool {
 impl Drop for BusyWorker<'_> {
     fn drop(&mut self) {
         self.0.0.lock()[self.1] = None;
+        progress::set_busy(false);
     }
 }

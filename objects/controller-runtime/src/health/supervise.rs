@@ -7,12 +7,13 @@
 use std::any::Any;
 use std::fmt::Display;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures::FutureExt as _;
 
-use crate::health::TaskHealth;
+use crate::health::{TaskHealth, progress};
 
 tokio::task_local! {
     static CURRENT: Arc<TaskHealth>;
@@ -27,13 +28,15 @@ impl TaskHealth {
     /// Runs a task that this controller depends on. A panic ends the task, and the controller then
     /// counts as stopped.
     pub async fn supervise(self: Arc<Self>, task: impl Future<Output = ()>) {
-        if CURRENT.scope(self.clone(), self.guard_async(&"the whole task", task)).await.is_none() {
+        let task = pin!(self.guard_async(&"the whole task", task));
+        if CURRENT.scope(self.clone(), self.track(task)).await.is_none() {
             self.has_stopped.store(true, Relaxed);
         }
     }
 
     /// Runs one step. Returns `None` if it panics; `subject` names the step in the log.
     pub fn guard<T>(&self, subject: &dyn Display, step: impl FnOnce() -> T) -> Option<T> {
+        progress::report();
         catch_unwind(AssertUnwindSafe(step)).map_err(|panic| self.report(subject, &*panic)).ok()
     }
 

@@ -24,7 +24,7 @@ use crate::snapshot::{NodeInfo, PodInfo};
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An entry of `extenders` in the configuration. A call whose verb is empty is skipped.
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct Extender {
     url_prefix: String,
@@ -44,7 +44,7 @@ pub(crate) struct Extender {
     client: OnceCell<Client>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct ExtenderTls {
     insecure: bool,
@@ -57,7 +57,7 @@ struct ExtenderTls {
     key_data: Option<String>,
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 struct ManagedResource {
     name: String,

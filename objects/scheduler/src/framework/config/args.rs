@@ -103,7 +103,7 @@ impl Default for DeviceArgs {
 }
 
 /// A duration written as `1m30s`.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(try_from = "String")]
 pub(crate) struct ConfigDuration(pub(crate) Duration);
 

@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use controller_runtime::health::progress;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::claims;
 use controller_runtime::objects::node_selector::selects_node;
@@ -160,6 +161,8 @@ impl<'a> DeviceNeeds<'a> {
         }
         let open: Vec<_> = self.unallocated.iter().chain(&generated).collect();
         if !open.is_empty() {
+            // The search can take seconds on each node.
+            progress::report();
             let timeout = cycle.profile.args.devices.filter_timeout.0;
             let found = allocate(cycle.devices, &node.object, &open, timeout)?;
             plan.claims
