@@ -24,7 +24,7 @@ use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeSelectorTerm, NodeSpec, NodeStatus, Pod, Taint};
 use kube::ResourceExt as _;
-use kube::api::{DeleteParams, PostParams};
+use kube::api::{DeleteParams, PostParams, Preconditions};
 use parking_lot::Mutex;
 use values::selector::Operator;
 
@@ -212,9 +212,9 @@ impl NodeGroups {
         // A kubelet may not delete a node.
         let api = || Api::<Node>::all(self.context.client_of("node-controller"));
         if is_due && is_leaving {
-            error::ignore_not_found(
-                api().delete(&copy.name_any(), &DeleteParams::default()).await,
-            )?;
+            let same = Preconditions { uid: copy.uid(), resource_version: None };
+            let params = DeleteParams::default().preconditions(same);
+            error::ignore_not_found(api().delete(&copy.name_any(), &params).await)?;
             self.recorder.normal(copy, "ScaleDown", "removed the idle node");
         } else if is_due != is_leaving {
             let mut changed = copy.clone();
