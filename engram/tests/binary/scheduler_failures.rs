@@ -115,6 +115,7 @@ async fn device_stays_reserved_until_the_watch_shows_what_became_of_its_allocati
         wait_for_message(kubectl, "a", "DynamicResources").await;
         pod(kubectl, "b", "", "resourceClaims: [{name: b, resourceClaimName: b}]").await;
         wait_for_message(kubectl, "b", "cannot allocate all claims").await;
+        kubectl.ok("delete pod b").await;
         cluster.set_rule(|_, _| None);
         WATCH.add_permits(1);
         wait_for_node(kubectl, "a", "one").await;
@@ -142,8 +143,9 @@ async fn volume_stays_reserved_after_a_write_of_unknown_outcome() {
         pod(kubectl, name, "", &format!("volumes: [{volume}]")).await;
         wait_for_message(kubectl, name, message).await;
     }
+    kubectl.ok("delete pod a").await;
     cluster.set_rule(|_, _| None);
-    kubectl.until("get pv disk", "default/a").await;
+    kubectl.until("get pv disk", "default/b").await;
 }
 
 #[tokio::test]

@@ -117,16 +117,15 @@ impl FailureReport {
             writer.context.clock.now(),
         )
         .await;
-        if !deleted.as_ref().is_err_and(is_rejected) {
-            writer.send(SchedulerInput::Preempted {
-                preemptor: self.pod.uid.clone(),
-                victim: victim.stored_uid().to_owned(),
-                deletion: match deleted {
-                    Ok(_) => VictimDeletion::Accepted,
-                    Err(_) => VictimDeletion::Unknown,
-                },
-            });
-        }
+        writer.send(SchedulerInput::Preempted {
+            preemptor: self.pod.uid.clone(),
+            victim: victim.stored_uid().to_owned(),
+            deletion: match &deleted {
+                Ok(_) => VictimDeletion::Accepted,
+                Err(error) if is_rejected(error) => VictimDeletion::Rejected,
+                Err(_) => VictimDeletion::Unknown,
+            },
+        });
         if deleted? {
             let note = format!("Preempted by pod {} on node {node}", self.pod.uid);
             let event = PodEvent::new(victim, "Preempted", "Preempting", note);

@@ -187,12 +187,6 @@ impl Scheduler {
         let attempt = self.queue.begin_attempt(&pod.uid);
         let node = cycle.decide(&mut self.search_start).await;
         attempt.record_search();
-        // A pod that may be bound keeps its devices, so only the same binding can be repeated.
-        if node.as_ref().is_err_and(|failure| failure.claim_to_free.is_some())
-            && let Some(earlier) = cycle.earlier_node()
-        {
-            return Ok(Some(Placement::binding_only(pod.clone(), profile.clone(), earlier)));
-        }
         let placement = Placement::new(&cycle, pod.clone(), profile.clone(), node?);
         Ok(Some(placement?))
     }

@@ -34,7 +34,7 @@ pub(super) enum SchedulerInput {
     BindingEnd(Arc<Placement>, Result<(), BindingError>),
     /// The caches show what became of all writes to the placement's volumes and devices.
     WritesSettled(Arc<Placement>),
-    /// A pod has, or may have, deleted a victim. Both are named by UID.
+    /// A pod has tried to delete a victim. Both are named by UID.
     Preempted {
         preemptor: String,
         victim: String,

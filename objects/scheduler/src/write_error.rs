@@ -44,7 +44,7 @@ impl BindingError {
 /// Returns whether an error proves that a write has no effect. Proxies report a timeout as 408 or
 /// 499.
 pub(crate) fn is_rejected(error: &kube::Error) -> bool {
-    matches!(status_of(error), Some(400..408 | 409..499))
+    matches!(status_of(error), Some(400..=407 | 409..=498))
 }
 
 /// The reason why a write failed, or why the wait for its effect ended.
@@ -54,7 +54,7 @@ pub(crate) enum WriteError {
     Api(#[from] kube::Error),
     /// The patch may still take effect, for as long as the object has this resource version.
     #[error("{}", message_of(.error))]
-    Unknown { error: Box<kube::Error>, patch: Box<serde_json::Value>, version: u64 },
+    Unknown { error: Box<kube::Error>, version: u64 },
     /// The object was replaced, or every attempt to write it ended in a conflict.
     #[error("{kind} {name:?} has been modified in the meantime")]
     Modified { kind: String, name: String },

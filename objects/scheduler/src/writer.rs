@@ -106,7 +106,7 @@ impl SchedulerWriter {
                     Err(error) => {
                         return Err(WriteError::Unknown {
                             error: Box::new(error),
-                            patch: Box::new(patch),
+
                             version: version(&object),
                         });
                     }

@@ -1,19 +1,22 @@
 //! Follows the writes that take volumes and devices, until the caches show what became of them.
 //!
 //! Each write is conditional on a resource version. Once the cache has a later version, the write
-//! has either taken effect or never will. A write whose outcome is unknown is repeated to bring
-//! that about, which has the same effect as its late arrival.
+//! has either taken effect or never will. After an unknown outcome, an annotation forces a later
+//! version. The write itself is not repeated, because its pod and claim may be gone by then.
 
 use std::time::Duration;
 
 use controller_runtime::api::Api;
+use controller_runtime::error::is_conflict;
 use controller_runtime::informer::{Informer, InformerKind};
 use controller_runtime::key::ObjectKey;
 use futures::future::BoxFuture;
+use serde_json::json;
 
 use crate::write_error::WriteError;
 use crate::writer::{PatchBuilder, SchedulerWriter, send_patch, version};
 
+const FENCE_ANNOTATION: &str = "engram.dev/fenced-version";
 const REPEAT_AFTER_MIN: Duration = Duration::from_millis(500);
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(10);
 
@@ -40,28 +43,28 @@ impl<'a> ReservingWrites<'a> {
         let key = ObjectKey::of(object);
         let api = Api::<K>::namespaced(writer.context.client.clone(), &key.namespace);
         let outcome = writer.edit(api.clone(), object, build_patch).await;
-        let (mut awaited, mut unknown) = match &outcome {
+        let (awaited, mut fence) = match &outcome {
             Ok(stored) => (version(&**stored), None),
-            Err(WriteError::Unknown { patch, version, .. }) => {
-                (version.saturating_add(1), Some(patch.clone()))
+            Err(WriteError::Unknown { version, .. }) => {
+                let text = version.to_string();
+                let fields =
+                    json!({ "resourceVersion": text, "annotations": { FENCE_ANNOTATION: text } });
+                (version.saturating_add(1), Some(json!({ "metadata": fields })))
             }
             Err(_) => return outcome,
         };
         self.unsettled.push(Box::pin(async move {
-            let is_cached = |awaited| cache.get(&key).is_none_or(|it| version(&*it) >= awaited);
+            let is_cached = || Ok(cache.get(&key).is_none_or(|it| version(&*it) >= awaited));
             let mut delay = REPEAT_AFTER_MIN;
-            while writer.wait_until(delay, &|| Ok(is_cached(awaited))).await.is_err() {
+            while writer.wait_until(delay, &is_cached).await.is_err() {
                 delay = REPEAT_AFTER_MAX.min(delay * 2);
-                let Some(patch) = &unknown else { continue };
+                let Some(patch) = &fence else { continue };
                 let _permit = writer.calls.acquire().await;
                 match send_patch(&api, &key.name, patch).await {
-                    Ok(stored) => {
-                        awaited = version(&stored);
-                        unknown = None;
+                    Err(error) if !is_conflict(&error) => {
+                        tracing::warn!(%key, %error, "a reservation is still unconfirmed");
                     }
-                    Err(error) => {
-                        tracing::info!(%key, %error, "a reservation is still unconfirmed")
-                    }
+                    _ => fence = None,
                 }
             }
         }));

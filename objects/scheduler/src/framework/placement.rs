@@ -32,30 +32,15 @@ impl Placement {
         profile: Arc<SchedulerProfile>,
         node: &NodeInfo,
     ) -> Result<Self, Rejection> {
-        let mut placement = Self::binding_only(pod, profile, node);
-        if placement.profile.filters_by("VolumeBinding") {
-            placement.volumes = VolumeNeeds::from_cycle(cycle)?.choose(node)?;
+        let (mut volumes, mut devices) = (Vec::new(), DevicePlan::default());
+        if profile.filters_by("VolumeBinding") {
+            volumes = VolumeNeeds::from_cycle(cycle)?.choose(node)?;
         }
-        if placement.profile.filters_by("DynamicResources") {
-            placement.devices = DeviceNeeds::from_cycle(cycle)?.choose(cycle, node)?;
+        if profile.filters_by("DynamicResources") {
+            devices = DeviceNeeds::from_cycle(cycle)?.choose(cycle, node)?;
         }
-        Ok(placement)
-    }
-
-    /// Returns a placement that writes neither volumes nor devices.
-    pub(crate) fn binding_only(
-        pod: Arc<PodInfo>,
-        profile: Arc<SchedulerProfile>,
-        node: &NodeInfo,
-    ) -> Self {
-        Self {
-            pod,
-            node: node.name.clone(),
-            volumes: Vec::new(),
-            devices: DevicePlan::default(),
-            abort: CancellationToken::new(),
-            profile,
-        }
+        let abort = CancellationToken::new();
+        Ok(Self { pod, node: node.name.clone(), volumes, devices, abort, profile })
     }
 
     /// Returns whether volumes or device claims must be written before the binding.

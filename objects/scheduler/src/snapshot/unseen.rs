@@ -17,10 +17,11 @@ pub(crate) struct UnseenWrites {
     pub(crate) victims: HashMap<String, VictimDeletion>,
 }
 
-/// The outcome of a victim's deletion that the API server has not rejected.
+/// The outcome of a victim's deletion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum VictimDeletion {
     Accepted,
+    Rejected,
     Unknown,
 }
 

@@ -92,9 +92,11 @@ pub(crate) async fn attempt(
 /// deletions whose outcome is unknown are to be repeated.
 fn resume_preemption(cycle: &Cycle<'_>, node: &NodeInfo) -> Option<Preemption> {
     let deletions = &cycle.unseen?.victims;
+    let is_going = |pod: &PodInfo| {
+        deletions.get(pod.stored_uid()).is_some_and(|it| *it != VictimDeletion::Rejected)
+    };
     let running = node.pods.iter().filter(|pod| !pod.is_terminating());
-    let mut victims: Vec<_> =
-        running.filter(|pod| deletions.contains_key(pod.stored_uid())).cloned().collect();
+    let mut victims: Vec<_> = running.filter(|pod| is_going(pod)).cloned().collect();
     if victims.is_empty() {
         return None;
     }

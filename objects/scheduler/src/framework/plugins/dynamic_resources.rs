@@ -107,6 +107,7 @@ pub(crate) fn claim_to_free(
             matches!(rejection.reasons[..], [RejectionReason::ResourceClaimUnavailable])
         });
         claims::consumers(claim).iter().all(|consumer| consumer.uid == cycle.pod.uid)
+            && !may_be_in_use(cycle, claim)
             && blocked.any(|(node, _)| !is_available(cycle, claim, node))
     })?;
     Some((claim, "deallocation of ResourceClaim completed"))
@@ -114,6 +115,15 @@ pub(crate) fn claim_to_free(
 
 /// Returns the extended resource claim left over from an earlier failed attempt.
 fn leftover_claim(cycle: &Cycle<'_>) -> Option<Arc<ResourceClaim>> {
+    extended_claim(cycle).filter(|claim| !may_be_in_use(cycle, claim))
+}
+
+/// Returns whether the pod may run with this claim, after a binding whose outcome is unknown.
+fn may_be_in_use(cycle: &Cycle<'_>, claim: &ResourceClaim) -> bool {
+    cycle.earlier_node().is_some() && claims::is_reserved_for(claim, &cycle.pod.object)
+}
+
+fn extended_claim(cycle: &Cycle<'_>) -> Option<Arc<ResourceClaim>> {
     let owned = cycle.objects.resource_claims.controlled_by(&cycle.pod.uid);
     owned.into_iter().find(|claim| claim.annotations().contains_key(extended::ANNOTATION))
 }
@@ -136,6 +146,10 @@ impl<'a> DeviceNeeds<'a> {
             } else {
                 needs.unallocated.push(ClaimRequests::new(claim, cycle.devices)?);
             }
+        }
+        if let Some(claim) = extended_claim(cycle).filter(|claim| may_be_in_use(cycle, claim)) {
+            needs.allocated.push(claim);
+            return Ok(needs);
         }
         for (name, _) in cycle.pod.requests.iter() {
             needs.extended.extend(cycle.devices.class_for(name).map(|class| (name, class)));
