@@ -20,6 +20,9 @@ pub enum CallError {
     /// The server was unreachable, or the connection broke before the response started.
     #[error("{0}")]
     Connection(String),
+    /// The server closed or reset the connection before it responded.
+    #[error("{0}")]
+    Reset(&'static str),
     /// The response did not arrive in time.
     #[error("context deadline exceeded")]
     Timeout,
@@ -34,7 +37,7 @@ pub enum CallError {
 impl CallError {
     /// Returns whether the server closed or reset the connection before it responded.
     pub fn is_reset(&self) -> bool {
-        matches!(self, Self::Connection(message) if message == RESET || message == CLOSED)
+        matches!(self, Self::Reset(_))
     }
 
     /// Converts a connection error, describing it by its root cause.
@@ -63,9 +66,11 @@ impl CallError {
             Some(io::ErrorKind::HostUnreachable | io::ErrorKind::NetworkUnreachable) => {
                 format!("dial tcp {address}: connect: no route to host")
             }
-            Some(io::ErrorKind::ConnectionReset) => RESET.to_owned(),
-            Some(io::ErrorKind::UnexpectedEof) => CLOSED.to_owned(),
-            _ if incomplete.is_some_and(hyper::Error::is_incomplete_message) => CLOSED.to_owned(),
+            Some(io::ErrorKind::ConnectionReset) => return Self::Reset(RESET),
+            Some(io::ErrorKind::UnexpectedEof) => return Self::Reset(CLOSED),
+            _ if incomplete.is_some_and(hyper::Error::is_incomplete_message) => {
+                return Self::Reset(CLOSED);
+            }
             _ => cause.to_string(),
         })
     }

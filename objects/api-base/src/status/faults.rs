@@ -11,7 +11,7 @@ impl From<Fault> for FieldError {
             FaultKind::Duplicate => FieldErrorKind::Duplicate,
             FaultKind::Forbidden => FieldErrorKind::Forbidden,
             FaultKind::Invalid => FieldErrorKind::Invalid,
-            FaultKind::InvalidType => FieldErrorKind::TypeInvalid,
+            FaultKind::InvalidType | FaultKind::NotIntOrString => FieldErrorKind::TypeInvalid,
             FaultKind::Required => FieldErrorKind::Required,
             FaultKind::TooLong => FieldErrorKind::TooLong,
             FaultKind::TooMany => FieldErrorKind::TooMany,

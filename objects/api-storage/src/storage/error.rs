@@ -9,7 +9,7 @@ use super::Revision;
 pub enum WriteCertainty {
     /// Nothing was written: trying again is safe.
     NotApplied,
-    /// The outcome is unknown: the caller must read the key before it retries the write.
+    /// The write may have been applied, or may be applied later. No read can rule that out.
     Unknown,
 }
 
@@ -40,9 +40,13 @@ pub enum StorageError {
         /// The store's error message.
         reason: String,
     },
-    /// The store has reached its space quota and rejects writes until it is compacted.
+    /// The store has reached its space quota and rejects writes until it is compacted. etcd also
+    /// returns this error for the write that crosses the quota, which it does apply.
     #[error("the store has no space left")]
     NoSpace,
+    /// The lease of a write has expired or was revoked; nothing was written.
+    #[error("the store does not have the lease of the write")]
+    LeaseNotFound,
     /// The store is temporarily rejecting requests because of load; nothing was written.
     #[error("the store is overloaded: {reason}")]
     Overloaded {

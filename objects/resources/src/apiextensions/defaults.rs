@@ -9,7 +9,7 @@ use cel_rules::definition::{NodeRules, SchemaRules};
 use cel_rules::limits::OBJECT_COST_MAX;
 use registry::custom::validate_embedded_resources;
 use schema::Value;
-use schema::structural::{SchemaPath, StructuralSchema};
+use schema::structural::{FaultKind, SchemaPath, StructuralSchema};
 use serde_json::json;
 
 /// Returns the errors in the defaults of a schema.
@@ -100,7 +100,7 @@ impl<'s> DefaultCheck<'s> {
         if errors.is_empty() {
             let faults = read.validate(path, default, None).into_iter();
             // Compat: `x-kubernetes-int-or-string` does not limit the type of a default.
-            let faults = faults.filter(|it| !it.detail.contains("must be of type integer,string"));
+            let faults = faults.filter(|it| it.kind != FaultKind::NotIntOrString);
             faults.for_each(|fault| errors.push(fault.into()));
         }
         if errors.is_empty()

@@ -23,6 +23,8 @@ pub enum FaultKind {
     Invalid,
     /// A value of the wrong type.
     InvalidType,
+    /// A value whose type `x-kubernetes-int-or-string` does not allow.
+    NotIntOrString,
     /// A required field is missing.
     Required,
     /// A string has more characters than allowed.

@@ -73,7 +73,8 @@ fn invalid_values_are_rejected_with_kube_apiserver_messages() {
     }});
     let found = texts(&schema.validate("", &wrong, None));
     let wanted = [
-        "spec.either: InvalidType: spec.either in body must be of type integer,string: \"boolean\"",
+        "spec.either: NotIntOrString: spec.either in body must be of type integer,string: \
+         \"boolean\"",
         "spec.mode: Unsupported: supported values: \"on\", \"off\"",
         "spec.name: Invalid: spec.name in body should match '^a'",
         ": Invalid: \"spec.one\" must validate one and only one schema (oneOf). Found none valid",

@@ -151,7 +151,11 @@ impl StructuralSchema {
                 return Some(wrong_type(at, format, own_format));
             }
         }
-        (!fits).then(|| wrong_type(at, &types.join(","), found))
+        (!fits).then(|| {
+            let is_either = has("integer") && has("string");
+            let kind = if is_either { FaultKind::NotIntOrString } else { FaultKind::InvalidType };
+            Fault { kind, ..wrong_type(at, &types.join(","), found) }
+        })
     }
 
     fn number_faults(

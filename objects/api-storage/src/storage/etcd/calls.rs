@@ -144,13 +144,11 @@ impl Calls {
                 }
             };
             let error = error(&status, retry_class);
-            let transient =
-                matches!(error, StorageError::Unavailable { .. } | StorageError::Overloaded { .. });
             if let StorageError::Unavailable { reason, .. } = &error {
                 self.warn(reason);
                 self.endpoints.report_failure(&picked);
             }
-            if !transient || !error.may_retry() || Instant::now() + RETRY_DELAY >= end {
+            if !error.may_retry() || Instant::now() + RETRY_DELAY >= end {
                 return Err(error);
             }
             tries += 1;
@@ -205,12 +203,15 @@ pub(super) fn read_error(status: &Status) -> StorageError {
     error(status, RetryClass::Read)
 }
 
+/// Translates a gRPC status. etcd's errors differ only in their text, which no other function of
+/// the API server examines. A write whose status is not recognized has an unknown outcome.
 fn error(status: &Status, retry_class: RetryClass) -> StorageError {
     let reason = status.message().to_owned();
     match EtcdError::from_message(status.message()) {
         Some(EtcdError::Compacted) => return StorageError::Compacted { compacted: Revision::NONE },
         Some(EtcdError::FutureRevision) => return StorageError::FutureRevision,
         Some(EtcdError::NoSpace) => return StorageError::NoSpace,
+        Some(EtcdError::LeaseNotFound) => return StorageError::LeaseNotFound,
         Some(EtcdError::RequestTooLarge) => return StorageError::TooLarge { reason },
         Some(EtcdError::TooManyRequests) => return StorageError::Overloaded { reason },
         // A learner rejects a request before it processes it, so a retry is safe.
@@ -223,15 +224,23 @@ fn error(status: &Status, retry_class: RetryClass) -> StorageError {
         RetryClass::Write => WriteCertainty::Unknown,
     };
     match status.code() {
-        // grpc-go rejects a message above its size limit with this code.
-        Code::ResourceExhausted => StorageError::TooLarge { reason },
+        // grpc-go rejects a message above its size limit with this code. A connection that is
+        // closed with `ENHANCE_YOUR_CALM` has the same code.
+        Code::ResourceExhausted if reason.contains("larger than max") => {
+            StorageError::TooLarge { reason }
+        }
+        // A status with a source describes a failure of the transport, not a response.
         Code::InvalidArgument
         | Code::FailedPrecondition
         | Code::NotFound
         | Code::OutOfRange
         | Code::PermissionDenied
         | Code::Unauthenticated
-        | Code::Unimplemented => StorageError::Rejected { reason },
+        | Code::Unimplemented
+            if status.source().is_none() =>
+        {
+            StorageError::Rejected { reason }
+        }
         _ => StorageError::Unavailable { reason: full_message(status), outcome },
     }
 }
@@ -271,6 +280,19 @@ mod tests {
             unknown(etcd(EtcdError::PermissionDenied)),
             StorageError::Rejected { .. }
         ));
+    }
+
+    #[test]
+    fn a_write_with_an_unrecognized_status_has_an_unknown_outcome() {
+        let mut closed = Status::permission_denied("h2 protocol error");
+        closed.set_source(std::sync::Arc::new(std::io::Error::other("closed")));
+        for status in [closed, Status::resource_exhausted("too_many_pings")] {
+            let found = error(&status, RetryClass::Write);
+            let StorageError::Unavailable { outcome, .. } = found else { panic!("{found}") };
+            assert_eq!(outcome, WriteCertainty::Unknown);
+        }
+        let large = Status::resource_exhausted("grpc: received message larger than max (9 vs. 8)");
+        assert!(matches!(error(&large, RetryClass::Write), StorageError::TooLarge { .. }));
     }
 
     #[test]

@@ -11,7 +11,6 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use proto::etcdserverpb::LeaseGrantRequest;
-use proto::status::EtcdError;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -63,11 +62,4 @@ impl LeasePool {
     pub(super) async fn forget(&self, id: i64) {
         self.granted.lock().await.retain(|_, lease| lease.id != id);
     }
-}
-
-/// Returns whether a write failed because its lease does not exist. In that case nothing was
-/// written.
-pub(super) fn is_gone(error: &StorageError) -> bool {
-    let gone = EtcdError::LeaseNotFound.message();
-    matches!(error, StorageError::Rejected { reason } if reason == gone)
 }

@@ -130,7 +130,7 @@ impl StorageParts {
             };
             super::WriteProgress::mark_started();
             match self.calls.txn(request).await {
-                Err(error) if may_retry && lease != 0 && leases::is_gone(&error) => {
+                Err(StorageError::LeaseNotFound) if may_retry => {
                     may_retry = false;
                     self.leases.forget(lease).await;
                 }
