@@ -14,7 +14,7 @@ use futures::StreamExt as _;
 use super::configuration::EncryptionConfiguration;
 use super::rules::{DecryptError, DecryptedValue, GroupResource};
 use crate::storage::{
-    ChangeBatch, CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage,
+    ChangeBatch, CompactionRound, KeyGuard, KeyState, PageRequest, PageResponse, Revision, Storage,
     StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 
@@ -236,13 +236,15 @@ impl Storage for EncryptedStorage {
         self.inner.key_revisions(prefix, revision).await
     }
 
-    async fn create(
+    async fn create_if(
         &self,
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
-        let written = self.inner.create(key, self.encryptor.seal(key, value)?, ttl).await?;
+        let written =
+            self.inner.create_if(key, self.encryptor.seal(key, value)?, ttl, guards).await?;
         self.encryptor.open_written(written).await
     }
 

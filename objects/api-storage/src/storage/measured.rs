@@ -9,8 +9,8 @@ use bytes::Bytes;
 use schema::types::Name;
 
 use super::{
-    CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
-    StorageWatch, WatchFrom, WriteOutcome,
+    CompactionRound, KeyGuard, KeyState, PageRequest, PageResponse, Revision, Storage,
+    StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
 /// The limit for each metric, because the series of a deleted custom resource remain.
@@ -96,13 +96,14 @@ impl Storage for MeasuredStorage {
         self.measure("listOnlyKeys", self.inner.key_revisions(prefix, revision)).await
     }
 
-    async fn create(
+    async fn create_if(
         &self,
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
-        self.measure("create", self.inner.create(key, value, ttl)).await
+        self.measure("create", self.inner.create_if(key, value, ttl, guards)).await
     }
 
     async fn replace(

@@ -18,8 +18,9 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    ChangeBatch, ChangeKind, CompactionRound, KeyChange, KeyState, PageRequest, PageResponse,
-    Revision, Storage, StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
+    ChangeBatch, ChangeKind, CompactionRound, KeyChange, KeyGuard, KeyState, PageRequest,
+    PageResponse, Revision, Storage, StorageError, StorageWatch, StoredValue, WatchFrom,
+    WriteOutcome,
 };
 
 /// The maximum number of changes in one batch of a watch.
@@ -87,13 +88,23 @@ impl MemoryStorage {
 
     /// Writes the key if it is at revision `expected`. `Revision::NONE` means that the key must not
     /// exist.
-    fn write(&self, key: &str, expected: Revision, value: Option<Bytes>) -> WriteOutcome {
+    fn write(
+        &self,
+        key: &str,
+        expected: Revision,
+        value: Option<Bytes>,
+        guards: &[KeyGuard],
+    ) -> WriteOutcome {
         let mut state = self.shared.state.lock();
         let current = state.read(key, state.revision);
         if current.as_ref().map_or(Revision::NONE, |stored| stored.revision) != expected {
             return WriteOutcome::Changed { current, revision: state.revision };
         }
-        if current.is_none() && value.is_none() {
+        let holds = |guard: &KeyGuard| {
+            state.read(&guard.key, state.revision).map_or(Revision::NONE, |it| it.revision)
+                == guard.revision
+        };
+        if (current.is_none() && value.is_none()) || !guards.iter().all(holds) {
             return WriteOutcome::Changed { current, revision: state.revision };
         }
         let revision = state.write(key, current, value);
@@ -107,7 +118,7 @@ impl MemoryStorage {
         let (storage, key, revision) = (self.clone(), key.to_owned(), *revision);
         tokio::spawn(async move {
             tokio::time::sleep(ttl).await;
-            storage.write(&key, revision, None);
+            storage.write(&key, revision, None, &[]);
         });
     }
 }
@@ -216,13 +227,16 @@ impl Storage for MemoryStorage {
         Ok(PageResponse { count: items.len() + left, more: left > 0, items, revision })
     }
 
-    async fn create(
+    async fn create_if(
         &self,
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
-        self.replace(key, Revision::NONE, value, ttl).await
+        let written = self.write(key, Revision::NONE, Some(value), guards);
+        self.expire(key, &written, ttl);
+        Ok(written)
     }
 
     async fn replace(
@@ -232,13 +246,13 @@ impl Storage for MemoryStorage {
         value: Bytes,
         ttl: Option<Duration>,
     ) -> Result<WriteOutcome, StorageError> {
-        let written = self.write(key, expected, Some(value));
+        let written = self.write(key, expected, Some(value), &[]);
         self.expire(key, &written, ttl);
         Ok(written)
     }
 
     async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
-        Ok(self.write(key, expected, None))
+        Ok(self.write(key, expected, None, &[]))
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {

@@ -38,7 +38,7 @@ pub use measured::MeasuredStorage;
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryStorage;
 pub use types::{
-    ChangeBatch, ChangeKind, KeyChange, KeyState, PageRequest, PageResponse, Revision,
+    ChangeBatch, ChangeKind, KeyChange, KeyGuard, KeyState, PageRequest, PageResponse, Revision,
     StorageWatch, StoredValue, WatchFrom, WatchingParts, WriteOutcome,
 };
 pub use write_progress::WriteProgress;
@@ -78,6 +78,18 @@ pub trait Storage: Send + Sync + 'static {
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
+    ) -> Result<WriteOutcome, StorageError> {
+        self.create_if(key, value, ttl, &[]).await
+    }
+
+    /// Creates a key like [`Storage::create`], in one transaction with the checks of `guards`. If
+    /// only a guard fails, the result is [`WriteOutcome::Changed`] without a current value.
+    async fn create_if(
+        &self,
+        key: &str,
+        value: Bytes,
+        ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError>;
 
     /// Replaces the value of a key that is at revision `expected`.

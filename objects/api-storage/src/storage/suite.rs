@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{
-    ChangeBatch, ChangeKind, CompactionRound, KeyChange, PageRequest, Revision, Storage,
+    ChangeBatch, ChangeKind, CompactionRound, KeyChange, KeyGuard, PageRequest, Revision, Storage,
     StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
@@ -25,6 +25,7 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 pub async fn run(storage: Arc<dyn Storage>) {
     let storage = &*storage;
     a_key_is_created_once(storage).await;
+    a_key_is_created_only_if_all_guards_hold(storage).await;
     a_write_happens_only_at_the_expected_revision(storage).await;
     a_deletion_has_a_revision_and_is_conditional(storage).await;
     pages_walk_a_range_at_one_revision(storage).await;
@@ -66,6 +67,19 @@ async fn a_key_is_created_once(storage: &dyn Storage) {
         WriteOutcome::Changed { current, .. } => assert_eq!(current, Some(stored)),
         other => panic!("created twice: {other:?}"),
     }
+}
+
+async fn a_key_is_created_only_if_all_guards_hold(storage: &dyn Storage) {
+    let parent = "/suite-guard/parent";
+    let stale = KeyGuard { key: parent.to_owned(), revision: put(storage, parent, "1").await };
+    let current = KeyGuard { key: parent.to_owned(), revision: put(storage, parent, "2").await };
+    let missing = KeyGuard { key: "/suite-guard/missing".to_owned(), ..current };
+    let key = "/suite-guard/a";
+    for failing in [stale, missing] {
+        let failed = storage.create_if(key, value("1"), None, &[current.clone(), failing]).await;
+        assert!(matches!(failed, Ok(WriteOutcome::Changed { current: None, .. })), "{failed:?}");
+    }
+    done(storage.create_if(key, value("1"), None, &[current]).await.expect("written"));
 }
 
 async fn a_write_happens_only_at_the_expected_revision(storage: &dyn Storage) {

@@ -8,11 +8,11 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::{
-    CompactionRound, KeyState, MemoryStorage, PageRequest, PageResponse, Revision, Storage,
-    StorageError, StorageWatch, WatchFrom, WriteCertainty, WriteOutcome,
+    CompactionRound, KeyGuard, KeyState, MemoryStorage, PageRequest, PageResponse, Revision,
+    Storage, StorageError, StorageWatch, WatchFrom, WriteCertainty, WriteOutcome,
 };
 
 /// The actual outcome of a write whose response is lost.
@@ -22,7 +22,12 @@ pub enum LostWrite {
     Done,
     /// The write is not applied.
     NotDone,
+    /// The write is applied, but fails as the write that crosses etcd's quota does.
+    DoneOverQuota,
 }
+
+/// The channel on which a paused write hands over the means to resume it.
+type PausedWrite = oneshot::Sender<oneshot::Sender<()>>;
 
 /// An in-memory storage that can cut, reject and delay watches, and report writes as having an
 /// unknown outcome.
@@ -39,6 +44,8 @@ pub struct Breakable {
     silent: AtomicBool,
     /// The fault for the next write; later writes work normally.
     lose: Mutex<Option<LostWrite>>,
+    /// The key prefix of the next write to pause.
+    pause: Mutex<Option<(String, PausedWrite)>>,
 }
 
 impl Breakable {
@@ -51,6 +58,7 @@ impl Breakable {
             hold: watch::Sender::new(false),
             silent: AtomicBool::new(false),
             lose: Mutex::new(None),
+            pause: Mutex::new(None),
         })
     }
 
@@ -79,18 +87,48 @@ impl Breakable {
         *self.lose.lock() = Some(lost);
     }
 
+    /// Runs `request`, and holds back its first write under `prefix` while `meanwhile` runs.
+    ///
+    /// # Panics
+    /// If the request ends without such a write.
+    pub async fn interrupt<T>(
+        &self,
+        prefix: &str,
+        request: impl Future<Output = T>,
+        meanwhile: impl Future<Output = ()>,
+    ) -> T {
+        let (sender, paused) = oneshot::channel();
+        *self.pause.lock() = Some((prefix.to_owned(), sender));
+        let mut request = Box::pin(request);
+        let resume = tokio::select! {
+            _ = &mut request => panic!("the request wrote nothing under {prefix}"),
+            resume = paused => resume,
+        };
+        Box::pin(meanwhile).await;
+        drop(resume);
+        request.await
+    }
+
     /// Runs a write, injecting the pending fault if there is one.
     async fn write(
         &self,
+        key: &str,
         write: impl Future<Output = Result<WriteOutcome, StorageError>> + Send,
     ) -> Result<WriteOutcome, StorageError> {
         // Yield so that other tasks run, as they do while a real store writes.
         tokio::task::yield_now().await;
+        let pause = self.pause.lock().take_if(|(prefix, _)| key.starts_with(prefix.as_str()));
+        if let Some((_, paused)) = pause {
+            let (resume, resumed) = oneshot::channel();
+            drop(paused.send(resume));
+            resumed.await.ok();
+        }
         let lost = self.lose.lock().take();
         match lost {
             None => return write.await,
             Some(LostWrite::Done) => drop(write.await?),
             Some(LostWrite::NotDone) => {}
+            Some(LostWrite::DoneOverQuota) => return write.await.and(Err(StorageError::NoSpace)),
         }
         let reason = "the leader is gone".into();
         Err(StorageError::Unavailable { reason, outcome: WriteCertainty::Unknown })
@@ -107,13 +145,14 @@ impl Storage for Breakable {
         self.memory.page(page).await
     }
 
-    async fn create(
+    async fn create_if(
         &self,
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
-        self.write(self.memory.create(key, value, ttl)).await
+        self.write(key, self.memory.create_if(key, value, ttl, guards)).await
     }
 
     async fn replace(
@@ -123,11 +162,11 @@ impl Storage for Breakable {
         value: Bytes,
         ttl: Option<Duration>,
     ) -> Result<WriteOutcome, StorageError> {
-        self.write(self.memory.replace(key, expected, value, ttl)).await
+        self.write(key, self.memory.replace(key, expected, value, ttl)).await
     }
 
     async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
-        self.write(self.memory.delete_if(key, expected)).await
+        self.write(key, self.memory.delete_if(key, expected)).await
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {

@@ -123,6 +123,15 @@ pub struct PageResponse {
     pub revision: Revision,
 }
 
+/// A condition of a write on another key of the same store.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeyGuard {
+    /// The key, relative to the storage's prefix.
+    pub key: String,
+    /// The revision that the key's last write must have.
+    pub revision: Revision,
+}
+
 /// The outcome of a conditional write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum WriteOutcome {
@@ -131,7 +140,7 @@ pub enum WriteOutcome {
         /// The revision of the write.
         revision: Revision,
     },
-    /// The key was not as expected, and nothing was changed.
+    /// The key or a guard was not as expected, and nothing was changed.
     Changed {
         /// The key's current value, read in the same transaction; `None` if the key does not exist.
         current: Option<StoredValue>,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use api_storage::storage::{
-    CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
-    StorageWatch, StoredValue, WatchFrom, WriteOutcome,
+    CompactionRound, KeyGuard, KeyState, PageRequest, PageResponse, Revision, Storage,
+    StorageError, StorageWatch, StoredValue, WatchFrom, WriteOutcome,
 };
 use archive::{Journal, KeyVersion};
 use async_trait::async_trait;
@@ -90,11 +90,12 @@ impl Storage for FrozenStorage {
         Ok(self.revision())
     }
 
-    async fn create(
+    async fn create_if(
         &self,
         _: &str,
         _: Bytes,
         _: Option<Duration>,
+        _: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
         reject_write()
     }

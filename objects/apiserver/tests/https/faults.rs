@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api_storage::storage::{
-    CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
-    StorageWatch, WatchFrom, WriteOutcome,
+    CompactionRound, KeyGuard, KeyState, PageRequest, PageResponse, Revision, Storage,
+    StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 use tokio::sync::Barrier;
 
@@ -21,9 +21,15 @@ where
     F: Fn(String) -> R + Send + Sync + 'static,
     R: Future<Output = Stored<()>> + Send,
 {
-    async fn create(&self, key: &str, value: Bytes, ttl: Option<Duration>) -> Stored<WriteOutcome> {
+    async fn create_if(
+        &self,
+        key: &str,
+        value: Bytes,
+        ttl: Option<Duration>,
+        guards: &[KeyGuard],
+    ) -> Stored<WriteOutcome> {
         self.1(key.to_owned()).await?;
-        self.0.create(key, value, ttl).await
+        self.0.create_if(key, value, ttl, guards).await
     }
 
     async fn get(&self, key: &str) -> Stored<KeyState> {

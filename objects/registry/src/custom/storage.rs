@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api_storage::storage::{
-    ChangeBatch, CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage,
+    ChangeBatch, CompactionRound, KeyGuard, KeyState, PageRequest, PageResponse, Revision, Storage,
     StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 use async_trait::async_trait;
@@ -124,14 +124,15 @@ impl Storage for VersionStorage {
         self.inner.key_revisions(prefix, revision).await
     }
 
-    async fn create(
+    async fn create_if(
         &self,
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
         let value = self.encode(value).await?;
-        self.decode_written(self.inner.create(key, value, ttl).await?).await
+        self.decode_written(self.inner.create_if(key, value, ttl, guards).await?).await
     }
 
     async fn replace(

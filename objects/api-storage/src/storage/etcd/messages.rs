@@ -83,18 +83,21 @@ impl KeyPrefix {
         expected: Revision,
         request: request_op::Request,
     ) -> TxnRequest {
-        let compare = Compare {
+        let read = request_op::Request::RequestRange(self.get(key));
+        TxnRequest {
+            compare: vec![self.compare(key, expected)],
+            success: vec![RequestOp { request: Some(request) }],
+            failure: vec![RequestOp { request: Some(read) }],
+        }
+    }
+
+    pub(super) fn compare(&self, key: &str, expected: Revision) -> Compare {
+        Compare {
             result: CompareResult::Equal as i32,
             target: CompareTarget::Mod as i32,
             key: self.full(key),
             target_union: Some(TargetUnion::ModRevision(expected.signed())),
             ..Compare::default()
-        };
-        let read = request_op::Request::RequestRange(self.get(key));
-        TxnRequest {
-            compare: vec![compare],
-            success: vec![RequestOp { request: Some(request) }],
-            failure: vec![RequestOp { request: Some(read) }],
         }
     }
 

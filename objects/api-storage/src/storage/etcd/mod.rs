@@ -38,8 +38,8 @@ use self::messages::KeyPrefix;
 use self::shared_read::SharedRead;
 use super::compaction::RECORD_KEY;
 use super::{
-    CompactionRound, KeyState, PageRequest, PageResponse, Revision, Storage, StorageError,
-    StorageWatch, WatchFrom, WriteOutcome,
+    CompactionRound, KeyGuard, KeyState, PageRequest, PageResponse, Revision, Storage,
+    StorageError, StorageWatch, WatchFrom, WriteOutcome,
 };
 
 /// The page size for reads that fetch only keys.
@@ -117,6 +117,7 @@ impl StorageParts {
         expected: Revision,
         value: Option<Bytes>,
         ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
         let mut may_retry = true;
         loop {
@@ -124,10 +125,11 @@ impl StorageParts {
                 Some(ttl) => self.leases.lease(&self.calls, ttl).await?,
                 None => 0,
             };
-            let request = match &value {
+            let mut request = match &value {
                 Some(value) => self.keys.put(key, expected, value.clone(), lease),
                 None => self.keys.delete(key, expected),
             };
+            request.compare.extend(guards.iter().map(|it| self.keys.compare(&it.key, it.revision)));
             super::WriteProgress::mark_started();
             match self.calls.txn(request).await {
                 Err(StorageError::LeaseNotFound) if may_retry => {
@@ -174,13 +176,14 @@ impl Storage for EtcdStorage {
         }
     }
 
-    async fn create(
+    async fn create_if(
         &self,
         key: &str,
         value: Bytes,
         ttl: Option<Duration>,
+        guards: &[KeyGuard],
     ) -> Result<WriteOutcome, StorageError> {
-        self.0.write(key, Revision::NONE, Some(value), ttl).await
+        self.0.write(key, Revision::NONE, Some(value), ttl, guards).await
     }
 
     async fn replace(
@@ -190,11 +193,11 @@ impl Storage for EtcdStorage {
         value: Bytes,
         ttl: Option<Duration>,
     ) -> Result<WriteOutcome, StorageError> {
-        self.0.write(key, expected, Some(value), ttl).await
+        self.0.write(key, expected, Some(value), ttl, &[]).await
     }
 
     async fn delete_if(&self, key: &str, expected: Revision) -> Result<WriteOutcome, StorageError> {
-        self.0.write(key, expected, None, None).await
+        self.0.write(key, expected, None, None, &[]).await
     }
 
     async fn watch(&self, watch: WatchFrom<'_>) -> Result<StorageWatch, StorageError> {
