@@ -2,7 +2,7 @@
 //! exist yet.
 
 use api_base::status::{Reason, Status};
-use api_storage::storage::{Revision, StorageError, WriteCertainty, WriteOutcome};
+use api_storage::storage::{Revision, WriteOutcome};
 use schema::Value;
 
 use super::empty_parts::SentEmptyParts;
@@ -84,29 +84,7 @@ impl Registry {
                 let value = existing.map(|current| current.value).unwrap_or_default();
                 Err(already_exists(resource, name, &value))
             }
-            Err(StorageError::Unavailable { outcome: WriteCertainty::Unknown, reason }) => {
-                self.resolve_unknown_create(resource, namespace, new, &reason).await
-            }
             Err(error) => Err(errors::from_storage_error(resource, "create", &error)),
-        }
-    }
-
-    /// Resolves a create whose outcome is unknown. The UID shows whether the stored object is the
-    /// one that this request wrote.
-    async fn resolve_unknown_create(
-        &self,
-        resource: &ServedResource,
-        namespace: &str,
-        new: &Value,
-        reason: &str,
-    ) -> Result<Revision, Status> {
-        let name = object::text(new, "name");
-        match self.get_latest(resource, namespace, name).await? {
-            Some(existing) if object::text(&existing.value, "uid") == object::text(new, "uid") => {
-                Ok(existing.revision)
-            }
-            Some(existing) => Err(already_exists(resource, name, &existing.value)),
-            None => Err(errors::unknown_outcome("create", reason)),
         }
     }
 }

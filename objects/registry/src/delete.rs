@@ -46,8 +46,8 @@ impl Registry {
         }
     }
 
-    /// Deletes an object or marks it for deletion. Retries until the change is stored, is rejected,
-    /// or turns out to be done already.
+    /// Deletes an object or marks it for deletion. Retries until the change is stored or rejected,
+    /// or the outcome of a write is unknown.
     async fn delete_readable(
         &self,
         context: &RequestContext,
@@ -63,6 +63,11 @@ impl Registry {
             match self.attempt_deletion(&mut deleting).await {
                 Ok(Some(response)) => return Ok(response),
                 Ok(None) => {}
+                Err(error) if error.reason == Reason::OutcomeUnknown => return Err(error),
+                // The mark has taken effect, so a repeated request could delete a successor.
+                Err(error) if deleting.own_mark.is_some() => {
+                    return Err(error.without_retry_delay());
+                }
                 Err(error) => {
                     if !deleting.write.was_stale().await? {
                         return Err(error);

@@ -2,7 +2,7 @@
 
 use api_base::status::{Details, FieldErrors, FieldPath, Reason, Status};
 use api_storage::cache::CacheError;
-use api_storage::storage::StorageError;
+use api_storage::storage::{StorageError, WriteCertainty};
 use schema::patch::{PatchError, PatchErrorClass};
 
 use super::served_resource::{BodyType, ServedResource};
@@ -10,26 +10,26 @@ use super::served_resource::{BodyType, ServedResource};
 /// Converts a storage error that occurred during a verb, such as `get` or `update`, on a resource.
 pub fn from_storage_error(resource: &ServedResource, verb: &str, error: &StorageError) -> Status {
     match error {
+        StorageError::Unavailable { outcome: WriteCertainty::Unknown, reason } => {
+            let message = format!("the outcome of the {verb} is not known: {reason}");
+            Status::plain(500, Reason::OutcomeUnknown, message)
+        }
         StorageError::Unavailable { .. } => {
             let mut status = Status::server_timeout(resource.group(), resource.plural(), verb);
             status.details.get_or_insert_default().retry_after_seconds = 2;
             status
         }
         StorageError::Overloaded { reason } => Status::too_many_requests(reason.clone(), 1),
-        StorageError::TooLarge { reason } => Status::unknown(reason.clone()),
+        StorageError::TooLarge { reason } => Status::plain(500, Reason::TooLargeToStore, reason),
         StorageError::Unreadable(values) => unreadable_error(resource, verb, values),
         StorageError::NoKey { .. } => Status::internal(error),
         StorageError::Conversion(_) if verb == "get" => Status::internal(error),
-        StorageError::NoSpace => Status::unknown("etcdserver: mvcc: database space exceeded"),
+        // etcd may have applied the write.
+        StorageError::NoSpace => {
+            Status::plain(500, Reason::OutcomeUnknown, "etcdserver: mvcc: database space exceeded")
+        }
         other => Status::unknown(other.to_string()),
     }
-}
-
-/// Returns whether the store rejected a write as too large, judging by the message of etcd or of
-/// gRPC.
-pub(crate) fn is_too_large(status: &Status) -> bool {
-    let patterns = ["etcdserver: request is too large", "message larger than max"];
-    status.code == 500 && patterns.iter().any(|pattern| status.message.contains(pattern))
 }
 
 /// Converts a cache error that occurred during a verb on a resource.
@@ -100,26 +100,6 @@ pub fn custom_kind_mismatch(wanted: &BodyType, kind: &str, name: &str) -> Status
     let mut errors = FieldErrors::new();
     errors.invalid(&FieldPath::new("kind"), kind, format!("must be {}", wanted.kind));
     Status::invalid(wanted.group, kind, name, errors)
-}
-
-/// The start of the message of [`unknown_outcome`].
-const UNKNOWN_OUTCOME: &str = "the outcome of the ";
-
-/// Returns the error for a write that the store may still apply. It has no retry delay, because
-/// clients would then repeat the request, and a create with `generateName` would be applied twice.
-pub(crate) fn unknown_outcome(verb: &str, cause: impl std::fmt::Display) -> Status {
-    Status::unknown(format!("{UNKNOWN_OUTCOME}{verb} is not known: {cause}"))
-}
-
-/// Returns whether a write was stored, given its result. After a timeout the outcome is unknown
-/// (`None`), and the object's reservations must be kept.
-pub fn is_stored<T>(result: &Result<T, Status>) -> Option<bool> {
-    match result {
-        Ok(_) => Some(true),
-        Err(status) if status.reason == Reason::Timeout => None,
-        Err(status) if status.message.starts_with(UNKNOWN_OUTCOME) => None,
-        Err(_) => Some(false),
-    }
 }
 
 /// Builds the error for objects that cannot be decrypted. For a list, the error has one cause per

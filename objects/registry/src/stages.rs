@@ -10,7 +10,7 @@
 //!
 //! Must not know: how the store is reached.
 
-use api_base::status::Status;
+use api_base::status::{Reason, Status};
 use schema::Value;
 
 use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
@@ -18,7 +18,7 @@ use super::request::RequestContext;
 use super::served_resource::ServedResource;
 use super::state::Attempt;
 use super::write::{BuildObject, ObjectSource, UpdatePart, WriteSlot, WriteSpec, WrittenObject};
-use super::{Registry, create, errors, fields, object, prepare, update};
+use super::{Registry, create, fields, object, prepare, update};
 
 impl WrittenObject {
     /// Returns the object as a later read would. This step can fail after the write has taken
@@ -169,15 +169,16 @@ impl Registry {
             };
             // An object that is too large is stored without `managedFields`. Server-side apply
             // cannot use this fallback, because it needs them.
-            if stored.as_ref().is_err_and(errors::is_too_large)
+            if stored.as_ref().is_err_and(|error| error.reason == Reason::TooLargeToStore)
                 && matches!(spec.source, ObjectSource::Request(_))
                 && object::drop_managed_fields(new)
             {
                 continue;
             }
             *is_stored = match &stored {
-                Ok(Attempt::Retry) => Some(false),
-                other => errors::is_stored(other),
+                Ok(Attempt::Done(_)) => Some(true),
+                Err(error) if error.reason == Reason::OutcomeUnknown => None,
+                Ok(Attempt::Retry) | Err(_) => Some(false),
             };
             return stored;
         }

@@ -6,6 +6,7 @@
 //!   nothing is written and the caller retries with the current state.
 //! - The first guess of the current state may come from the cache. A rejection based on that guess
 //!   is final only after the storage has confirmed the guess.
+//! - A write with an unknown outcome is an error. Nothing tries to find out what became of it.
 //! - A write that changes nothing is skipped, unless the stored form is outdated or the storage or
 //!   the kind requires the write.
 
@@ -14,7 +15,7 @@ use std::time::Duration;
 
 use api_base::status::Status;
 use api_storage::cache::{ListQuery, Object};
-use api_storage::storage::{Revision, StorageError, StoredValue, WriteCertainty, WriteOutcome};
+use api_storage::storage::{Revision, StorageError, StoredValue, WriteOutcome};
 use bytes::Bytes;
 use schema::Value;
 
@@ -237,7 +238,7 @@ impl PendingWrite<'_> {
             Some(current) => storage.replace(&self.key, current.revision, bytes, ttl).await,
             None => storage.create(&self.key, bytes, ttl).await,
         };
-        self.handle_outcome(written, Some(object)).await
+        self.handle_outcome(written)
     }
 
     /// Ends an attempt that sends no write, so that no compare-and-swap checks what it has read.
@@ -296,15 +297,14 @@ impl PendingWrite<'_> {
         }
         let written =
             self.registry.storage_of(self.resource).delete_if(&self.key, current.revision).await;
-        self.handle_outcome(written, None).await
+        self.handle_outcome(written)
     }
 
     /// Decides from the result of a storage write whether the request is done, must be retried or
-    /// has failed. `object` is the written object, or `None` for a deletion.
-    async fn handle_outcome(
+    /// has failed.
+    fn handle_outcome(
         &mut self,
         written: Result<WriteOutcome, StorageError>,
-        object: Option<&Value>,
     ) -> Result<Attempt, Status> {
         match written {
             Ok(WriteOutcome::Done { revision }) => Ok(Attempt::Done(revision)),
@@ -318,33 +318,7 @@ impl PendingWrite<'_> {
                 self.current = read.transpose()?.map(Arc::new);
                 Ok(Attempt::Retry)
             }
-            Err(error @ StorageError::Unavailable { outcome: WriteCertainty::Unknown, .. }) => {
-                self.resolve_unknown_outcome(object, &error).await
-            }
             Err(error) => Err(errors::from_storage_error(self.resource, self.verb, &error)),
         }
-    }
-
-    /// Checks whether a write with an unknown outcome took effect. A write that is not visible yet
-    /// may still take effect, so it is not retried. Only the client knows whether a retry is safe.
-    async fn resolve_unknown_outcome(
-        &mut self,
-        object: Option<&Value>,
-        error: &StorageError,
-    ) -> Result<Attempt, Status> {
-        let before = self.current.take();
-        self.reload().await?;
-        let done = match (&self.current, object) {
-            (Some(now), Some(object)) => (now.value == *object).then_some(now.revision),
-            // A different UID means that the object was deleted and another object has taken its
-            // name.
-            (Some(now), None) => {
-                let was = before.as_ref().map_or("", |b| object::text(&b.value, "uid"));
-                (object::text(&now.value, "uid") != was).then_some(now.revision)
-            }
-            (None, Some(_)) => None,
-            (None, None) => Some(before.map_or(Revision::NONE, |before| before.revision)),
-        };
-        done.map(Attempt::Done).ok_or_else(|| errors::unknown_outcome(self.verb, error))
     }
 }

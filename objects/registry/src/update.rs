@@ -5,7 +5,7 @@
 //! to be stale, the object is computed again.
 
 use api_base::access::action::{ActedOn, Action};
-use api_base::status::{FieldErrors, FieldPath, Status};
+use api_base::status::{FieldErrors, FieldPath, Reason, Status};
 use schema::Value;
 
 use super::empty_parts::SentEmptyParts;
@@ -69,7 +69,7 @@ impl Registry {
     }
 
     /// Computes the new object from the current object and runs the stages of a write. Retries
-    /// until the object is written, is rejected, or turns out to be written already.
+    /// until the object is written or rejected, or the outcome of a write is unknown.
     pub async fn guaranteed_update(
         &self,
         context: &RequestContext,
@@ -88,6 +88,7 @@ impl Registry {
             match self.run_stages(context, spec, WriteSlot::Read(&mut write), &mut build).await {
                 Ok(Some(written)) => return written.read_back(resource).await,
                 Ok(None) => {}
+                Err(error) if error.reason == Reason::OutcomeUnknown => return Err(error),
                 Err(rejection) => match write.was_stale().await {
                     Ok(true) => {}
                     // If both the attempt and the staleness check fail with a server error, the

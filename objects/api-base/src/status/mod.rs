@@ -49,6 +49,11 @@ impl UnregisteredKind {
 pub enum Reason {
     /// No reason given: the field is left out.
     Unknown,
+    /// A write may have been applied, or may be applied later. The request must end without
+    /// repeating or undoing that write, and without `Retry-After`. Clients see no reason.
+    OutcomeUnknown,
+    /// The store rejected a value because of its size. Clients see no reason.
+    TooLargeToStore,
     Unauthorized,
     Forbidden,
     NotFound,
@@ -70,11 +75,11 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Returns the reason as it appears in JSON; empty for [`Reason::Unknown`].
+    /// Returns the reason as it appears in JSON; empty if clients see no reason.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
-            Self::Unknown => "",
+            Self::Unknown | Self::OutcomeUnknown | Self::TooLargeToStore => "",
             Self::Unauthorized => "Unauthorized",
             Self::Forbidden => "Forbidden",
             Self::NotFound => "NotFound",
@@ -170,6 +175,15 @@ impl Status {
     #[must_use]
     pub fn with_continue(mut self, token: impl Into<String>) -> Self {
         self.continue_token = Some(token.into());
+        self
+    }
+
+    /// Removes the retry delay, which would make clients repeat the request by themselves.
+    #[must_use]
+    pub fn without_retry_delay(mut self) -> Self {
+        if let Some(details) = &mut self.details {
+            details.retry_after_seconds = 0;
+        }
         self
     }
 

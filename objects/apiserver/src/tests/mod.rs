@@ -32,6 +32,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use ::admission::{AdmissionOptions, install};
 use api_base::access::user::{MASTERS, User};
 use api_base::status::Status;
+use api_storage::storage::testing::Breakable;
 use api_storage::storage::{MemoryStorage, Storage};
 use jiff::Timestamp;
 use registry::*;
@@ -101,6 +102,20 @@ impl Api {
         let api = Self::with_storage(Arc::new(MemoryStorage::new()), 1);
         api.create("namespaces", named("default")).await.expect("the namespace is created");
         api
+    }
+
+    /// Creates two APIs on one storage that can inject faults, with the namespace `default`.
+    async fn pair() -> (Arc<Breakable>, Self, Self) {
+        let storage = Breakable::new();
+        let [api, other] = [1, 2].map(|seed| Self::with_storage(storage.clone(), seed));
+        api.create("namespaces", named("default")).await.expect("the namespace is created");
+        (storage, api, other)
+    }
+
+    /// Waits until the cache of a resource is current, and returns the names of its objects.
+    async fn sync(&self, path: &str) -> Vec<String> {
+        self.registry.cache(&self.resource(path)).ready().await.expect("the cache is filled");
+        self.list_names(path, ListOptions::default()).await.expect("a list")
     }
 
     /// Sends all later requests as `user`.
@@ -201,6 +216,23 @@ impl Api {
     async fn delete(&self, path: &str, options: DeleteOptions) -> Result<Value, Status> {
         let target = self.target(path);
         Ok(response_json(&self.registry.delete(&self.context, &target, &options).await?))
+    }
+
+    async fn delete_all(&self, path: &str) -> Result<Value, Status> {
+        let (options, list) = Default::default();
+        self.registry.delete_collection(&self.context, &self.target(path), &options, &list).await?;
+        Ok(Value::Null)
+    }
+
+    /// Applies an empty ConfigMap that is named `applied`.
+    async fn apply_config_map(&self, namespace: &str) -> Result<Value, Status> {
+        let target =
+            Target { namespace: namespace.to_owned(), ..self.target("configmaps applied") };
+        let options = PatchOptions::from_query(&[("fieldManager".into(), "test".into())], true)?;
+        let body = br#"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "applied"}}"#;
+        let applied =
+            self.registry.patch(&self.context, &target, PatchKind::ApplyYaml, body, &options);
+        Ok(response_json(&applied.await?))
     }
 
     async fn list_names(&self, path: &str, options: ListOptions) -> Result<Vec<String>, Status> {

@@ -1,6 +1,5 @@
 //! Tests of creates and updates in a namespace that has ResourceQuotas.
 
-use api_storage::storage::testing::Breakable;
 use futures::future::join_all;
 
 use super::*;

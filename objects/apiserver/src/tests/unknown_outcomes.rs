@@ -1,56 +1,95 @@
-//! Tests of writes whose outcome is unknown because the storage response was lost. Such a write is
-//! reported as successful if it was applied, and is never applied twice.
+//! Tests of writes whose outcome is unknown because the store's response was lost.
 
-use api_storage::storage::testing::{Breakable, LostWrite};
+use api_storage::storage::testing::LostWrite;
 
 use super::*;
 
-#[tokio::test]
-async fn write_with_a_lost_storage_response_reports_its_actual_outcome() {
-    let storage = Breakable::new();
-    let api = Api::with_storage(storage.clone(), 1);
-    api.create("namespaces", named("default")).await.expect("it is created");
-    let lose_next = |lost| storage.lose_next_response(lost);
-
-    lose_next(LostWrite::Done);
-    let created = api.create("configmaps", named("a")).await.expect("it was created");
-    assert_eq!(api.get("configmaps a").await.expect("the object exists"), created);
-    lose_next(LostWrite::NotDone);
-    let failure = api.create("configmaps", named("b")).await.expect_err("it was not created");
-    assert_eq!((failure.code, failure.details), (500, None), "no retry delay is given");
-
-    let list = json!([{"op": "add", "path": "/metadata/finalizers", "value": ["a.b/c"]}]);
-    lose_next(LostWrite::Done);
-    let patched = api.patch("configmaps a", PatchKind::Json, list).await.expect("it was patched");
-    assert_eq!(revision(&patched), revision(&created) + 1);
-    let more = json!([{"op": "add", "path": "/metadata/finalizers/-", "value": "d.e/f"}]);
-    lose_next(LostWrite::NotDone);
-    assert_eq!(code_and_message(api.patch("configmaps a", PatchKind::Json, more).await).0, 500);
-    let stored = api.get("configmaps a").await.expect("the object exists");
-    assert_eq!(stored["metadata"]["finalizers"], json!(["a.b/c"]));
-
-    let freed = json!({"metadata": {"finalizers": null}});
-    api.merge("configmaps a", freed).await.expect("it is patched");
-    lose_next(LostWrite::NotDone);
-    assert_eq!(code_and_message(api.delete("configmaps a", DeleteOptions::default()).await).0, 500);
-    lose_next(LostWrite::Done);
-    let deleted =
-        api.delete("configmaps a", DeleteOptions::default()).await.expect("it was deleted");
-    assert_eq!(deleted["details"]["uid"], created["metadata"]["uid"]);
+/// Loses the response to the request's first write under `prefix`. Checks that the request fails
+/// without a retry delay, and writes nothing afterwards.
+pub(super) async fn assert_ends_request<T: std::fmt::Debug>(
+    storage: &Breakable,
+    prefix: &str,
+    lost: LostWrite,
+    request: impl Future<Output = Result<T, Status>>,
+) {
+    let mut expected = 0;
+    let lose = async {
+        let before = storage.current_revision().await.expect("a revision").0;
+        expected = before + u64::from(!matches!(lost, LostWrite::NotDone));
+        storage.lose_next_response(lost);
+    };
+    let failure = storage.interrupt(prefix, request, lose).await.expect_err("it is unknown");
+    assert_eq!((failure.code, failure.details), (500, None), "{prefix}: {}", failure.message);
+    assert_eq!(storage.current_revision().await.expect("a revision").0, expected, "{prefix}");
 }
 
 #[tokio::test]
-async fn a_write_that_may_still_be_applied_does_not_count_as_failed() {
-    let storage = Breakable::new();
-    let api = Api::with_storage(storage.clone(), 1);
-    api.create("namespaces", named("default")).await.expect("the namespace is created");
-    api.create("configmaps", named("a")).await.expect("the ConfigMap is created");
+async fn unknown_outcome_ends_a_request_of_every_verb() {
+    for lost in [LostWrite::Done, LostWrite::NotDone, LostWrite::DoneOverQuota] {
+        let (storage, api, _) = Api::pair().await;
+        for name in ["a", "b", "c", "d", "e", "f"] {
+            api.create("pods", pod(name)).await.expect("created");
+        }
+        api.sync("pods").await;
+        let mut labelled = api.get("pods a").await.expect("it exists");
+        labelled["metadata"]["labels"] = json!({"a": "b"});
+        let patch = json!({"metadata": {"labels": {"a": "b"}}});
+        let binding = json!({"metadata": {"name": "c"}, "target": {"name": "n"}});
+        let requests: [futures::future::LocalBoxFuture<'_, _>; 8] = [
+            Box::pin(api.create("configmaps", json!({"metadata": {"generateName": "a-"}}))),
+            Box::pin(api.apply_config_map("default")),
+            Box::pin(api.update("pods a", labelled)),
+            Box::pin(api.merge("pods b", patch)),
+            Box::pin(api.create("pods c binding", binding)),
+            Box::pin(api.create("pods d eviction", named("d"))),
+            Box::pin(api.delete("pods e", DeleteOptions::default())),
+            Box::pin(api.delete_all("pods")),
+        ];
+        for request in requests {
+            assert_ends_request(&storage, "/", lost, request).await;
+        }
+    }
+}
 
-    // A write that counts as failed releases its cluster IP and its quota.
-    storage.lose_next_response(LostWrite::NotDone);
-    assert_eq!(errors::is_stored(&api.create("configmaps", named("b")).await), None);
-    storage.lose_next_response(LostWrite::NotDone);
-    let patched = api.merge("configmaps a", json!({"data": {"k": "v"}})).await;
-    assert_eq!(errors::is_stored(&patched), None);
-    assert_eq!(errors::is_stored(&api.create("configmaps", named("a")).await), Some(false));
+#[tokio::test]
+async fn patch_that_the_store_applied_despite_an_error_is_not_repeated() {
+    let (storage, api, _) = Api::pair().await;
+    let object = json!({"metadata": {"name": "a", "finalizers": ["a.b/c", "a.b/d", "a.b/e"]}});
+    api.create("configmaps", object).await.expect("created");
+    api.sync("configmaps").await;
+    let patch = json!([{"op": "remove", "path": "/metadata/finalizers/0"}]);
+    let patch = api.patch("configmaps a", PatchKind::Json, patch);
+    assert_ends_request(&storage, "/", LostWrite::DoneOverQuota, patch).await;
+}
+
+#[tokio::test]
+async fn equal_update_through_another_server_does_not_count_as_success() {
+    let (storage, api, other) = Api::pair().await;
+    let mut counter = api.create("configmaps", named("a")).await.expect("created");
+    counter["data"] = json!({"n": "1"});
+    let compete = async {
+        other.update("configmaps a", counter.clone()).await.expect("the first update wins");
+        storage.lose_next_response(LostWrite::NotDone);
+    };
+    let second = storage.interrupt("/", api.update("configmaps a", counter.clone()), compete).await;
+    assert_eq!(code_and_message(second).0, 500);
+}
+
+#[tokio::test]
+async fn service_with_an_unknown_outcome_keeps_its_allocations() {
+    for lost in [LostWrite::DoneOverQuota, LostWrite::Done, LostWrite::NotDone] {
+        let (storage, api, _) = Api::pair().await;
+        let create = api.create("services", service("a", "NodePort"));
+        assert_ends_request(&storage, "/services/", lost, create).await;
+    }
+}
+
+#[tokio::test]
+async fn allocation_with_an_unknown_outcome_invites_no_retry() {
+    let (storage, api, _) = Api::pair().await;
+    let create = api.create("services", service("a", "ClusterIP"));
+    assert_ends_request(&storage, "/ipaddresses/", LostWrite::Done, create).await;
+    api.create("services", service("a", "ClusterIP")).await.expect("created");
+    let patch = api.merge("services a", json!({"spec": {"type": "NodePort"}}));
+    assert_ends_request(&storage, "/ranges/", LostWrite::Done, patch).await;
 }

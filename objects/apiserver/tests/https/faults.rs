@@ -118,3 +118,15 @@ async fn failed_system_object_does_not_cancel_the_creation_of_the_kubernetes_ser
     let server = TestServer::with_storage(Arc::new(storage), |_| {}).await;
     assert_eq!(server.get("/api/v1/namespaces/default/services/kubernetes").await.code, 200);
 }
+
+#[tokio::test]
+async fn write_that_times_out_gets_no_retry_after() {
+    let storage = FaultyStorage(MemoryStorage::default(), |key: String| async move {
+        if key.ends_with("/slow") { std::future::pending().await } else { Ok(()) }
+    });
+    let server = TestServer::with_storage(Arc::new(storage), |_| {}).await;
+    let path = "/api/v1/namespaces/default/configmaps?timeout=200ms";
+    let response = server.request("POST", path, &[JSON], r#"{"metadata":{"name":"slow"}}"#).await;
+    assert_eq!(response.code, 504);
+    assert!(!response.headers.contains_key("retry-after"));
+}
