@@ -1,11 +1,13 @@
 //! The NamespaceLifecycle admission plugin: rejects the creation of objects in a namespace that is
 //! missing or terminating, and the deletion of the system namespaces.
 //!
-//! Invariant: a namespace that is not in the cache is looked up in the storage before a request is
-//! rejected.
+//! Invariants: a namespace that is not in the cache is looked up in the storage before a request is
+//! rejected. The registry checks the namespace again when it stores the object.
 
 use api_base::status::Status;
+use api_storage::storage::Revision;
 use async_trait::async_trait;
+use registry::ParentObject;
 use registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin};
 use schema::Value;
 
@@ -55,22 +57,16 @@ async fn require_active_namespace(
     object: &Value,
 ) -> Result<(), Status> {
     let namespace = &request.target.namespace;
-    let is_terminating = match cluster.peek(NAMESPACES, "", namespace) {
-        Some(found) => found.field(PHASE) == Some("Terminating"),
-        None => match cluster.get(NAMESPACES, "", namespace).await? {
-            Some(found) => found["status"]["phase"] == "Terminating",
-            None => return Err(Status::not_found("", "namespaces", namespace)),
-        },
+    let parent = |uid: &str, revision| ParentObject::new(NAMESPACES, namespace, uid, revision);
+    let cached = cluster.peek(NAMESPACES, "", namespace).filter(|it| it.read_error().is_none());
+    let active = if let Some(found) = cached {
+        (found.field(PHASE) != Some("Terminating")).then(|| parent(found.uid(), found.revision()))
+    } else {
+        let found = cluster.get(NAMESPACES, "", namespace).await?;
+        let found = found.ok_or_else(|| Status::not_found("", "namespaces", namespace))?;
+        let uid = registry::object::text(&found, "uid");
+        (found["status"]["phase"] != "Terminating").then(|| parent(uid, Revision::NONE))
     };
-    if !is_terminating {
-        return Ok(());
-    }
-    let message = format!(
-        "unable to create new content in namespace {namespace} because it is being terminated"
-    );
-    Err(request.forbidden(object, message).with_cause(
-        "NamespaceTerminating",
-        format!("namespace {namespace} is being terminated"),
-        "metadata.namespace",
-    ))
+    request.require_namespace(active.ok_or_else(|| request.namespace_terminating(object))?);
+    Ok(())
 }

@@ -5,13 +5,14 @@ use api_base::status::{Reason, Status};
 use api_storage::storage::{Revision, WriteOutcome};
 use schema::Value;
 
+use super::admission::AdmissionAttributes;
 use super::empty_parts::SentEmptyParts;
 use super::fields::Author;
 use super::request::{Creation, VerbResponse};
 use super::served_resource::ServedResource;
 use super::state::Current;
 use super::write::{ObjectSource, UpdatePart, WriteSlot, WriteSpec};
-use super::{Registry, errors, object, prepare, strict};
+use super::{Registry, object, prepare, strict};
 
 /// The maximum number of names to try for a `generateName`.
 const NAMES_MAX: usize = 8;
@@ -57,14 +58,14 @@ impl Registry {
     /// Stores an object under a key that must not exist yet.
     pub(super) async fn store_new(
         &self,
-        spec: &WriteSpec<'_>,
+        request: &AdmissionAttributes<'_>,
         new: &Value,
         has_version: bool,
     ) -> Result<Revision, Status> {
-        let (resource, namespace) = (&*spec.target.resource, spec.target.namespace.as_str());
+        let (resource, namespace) = (&*request.target.resource, request.target.namespace.as_str());
         let name = object::text(new, "name");
         let key = resource.key(namespace, name);
-        if spec.dry_run {
+        if request.dry_run {
             return match self.get_latest(resource, namespace, name).await? {
                 None => Ok(Revision::NONE),
                 Some(existing) => Err(already_exists(resource, name, &existing.value)),
@@ -74,17 +75,14 @@ impl Registry {
         if has_version {
             return Err(Status::unknown(VERSION_ON_CREATE));
         }
-        let bytes = serde_json::to_vec(new).map_err(Status::internal)?;
-        let bytes = object::escape_for_storage(resource.rule, bytes.into());
-        match self.storage_of(resource).create(&key, bytes, resource.rule.ttl).await {
-            Ok(WriteOutcome::Done { revision }) => Ok(revision),
-            Ok(WriteOutcome::Changed { current, .. }) => {
+        match self.create_under_parents(request, &key, new).await? {
+            WriteOutcome::Done { revision } => Ok(revision),
+            WriteOutcome::Changed { current, .. } => {
                 let existing =
                     current.map(|stored| self.read_stored(resource, &stored)).transpose()?;
                 let value = existing.map(|current| current.value).unwrap_or_default();
                 Err(already_exists(resource, name, &value))
             }
-            Err(error) => Err(errors::from_storage_error(resource, "create", &error)),
         }
     }
 }

@@ -22,6 +22,7 @@ pub(crate) use self::behaviour::{CUSTOM, CUSTOM_WITH_STATUS};
 pub(super) use self::storage::VersionStorage;
 pub use self::validation::validate_embedded_resources;
 pub use self::versions::{ConversionError, CustomVersions, VersionConverter};
+use crate::parent_object::ParentObject;
 use api_base::tables::CustomColumn;
 
 /// The rules of one version of a custom resource, beyond its discovery data.
@@ -46,6 +47,8 @@ pub struct CustomRules {
     pub is_served: bool,
     /// Whether the definition is being deleted, in which case no objects can be created.
     pub is_terminating: bool,
+    /// The definition, which must be active whenever an object is created.
+    pub definition: ParentObject,
     /// All versions of the resource.
     pub versions: Arc<CustomVersions>,
 }

@@ -31,6 +31,8 @@ pub mod kind;
 pub mod names;
 pub mod object;
 pub mod options;
+mod parent_object;
+mod parents;
 mod patch;
 mod port_range;
 pub mod prepare;
@@ -73,6 +75,7 @@ pub use options::{
     CreateOptions, DeleteOptions, FieldValidation, GetOptions, ListOptions, PatchOptions,
     Preconditions, Propagation, Query, UpdateOptions, WriteOptions,
 };
+pub use parent_object::ParentObject;
 pub use port_range::{InvalidPortRange, PortRange};
 pub use request::{Body, Creation, Input, PatchKind, RequestContext, Target, VerbResponse};
 pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, StatusMetadata};

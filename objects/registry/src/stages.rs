@@ -65,7 +65,7 @@ impl Registry {
             let stored = async {
                 self.validate(context, spec, &new, old).await?;
                 admission.validate(&new).await?;
-                self.store(spec, &mut slot, &mut new, old, &mut is_stored).await
+                self.store(spec, &admission.request, &mut slot, &mut new, &mut is_stored).await
             };
             let stored = stored.await;
             self.finish_write(spec, &admission, &new, old, is_stored).await;
@@ -151,19 +151,24 @@ impl Registry {
     async fn store(
         &self,
         spec: &WriteSpec<'_>,
+        request: &AdmissionAttributes<'_>,
         slot: &mut WriteSlot<'_, '_>,
         new: &mut Value,
-        old: Option<&Value>,
         is_stored: &mut Option<bool>,
     ) -> Result<Attempt, Status> {
         object::to_stored(new);
-        if let Some(old) = old {
+        if let Some(old) = request.old {
             fields::keep_times(new, old);
         }
         loop {
             let stored = match slot {
                 WriteSlot::NewKey { has_version } => {
-                    self.store_new(spec, new, *has_version).await.map(Attempt::Done)
+                    self.store_new(request, new, *has_version).await.map(Attempt::Done)
+                }
+                WriteSlot::Read(write) if write.current.is_none() && !spec.dry_run => {
+                    let key = spec.target.resource.key(&spec.target.namespace, &spec.target.name);
+                    let created = self.create_under_parents(request, &key, new).await;
+                    created.and_then(|outcome| write.handle_outcome(Ok(outcome)))
                 }
                 WriteSlot::Read(write) => update::store_update(spec, write, new).await,
             };

@@ -201,7 +201,7 @@ impl PendingWrite<'_> {
         Ok(guess != self.current.as_ref().map(|current| current.revision))
     }
 
-    /// Replaces the current object, or creates the object if none exists. After a successful write,
+    /// Replaces the current object, which must exist except in a dry run. After a successful write,
     /// `current` still holds the previous state.
     pub async fn write(
         &mut self,
@@ -230,14 +230,10 @@ impl PendingWrite<'_> {
             let revision = self.current.as_ref().map_or(Revision::NONE, |c| c.revision);
             return Ok(self.done_without_write(revision));
         }
-        // Invariant: only the storage, not the cache, can report that an object does not exist.
-        assert!(self.current.is_some() || self.fresh, "{} is absent only by a guess", self.key);
+        let current = self.current.as_ref().expect("only a dry run creates an object here");
         let storage = self.registry.storage_of(self.resource);
         let bytes = super::object::escape_for_storage(self.resource.rule, bytes);
-        let written = match &self.current {
-            Some(current) => storage.replace(&self.key, current.revision, bytes, ttl).await,
-            None => storage.create(&self.key, bytes, ttl).await,
-        };
+        let written = storage.replace(&self.key, current.revision, bytes, ttl).await;
         self.handle_outcome(written)
     }
 
@@ -302,7 +298,7 @@ impl PendingWrite<'_> {
 
     /// Decides from the result of a storage write whether the request is done, must be retried or
     /// has failed.
-    fn handle_outcome(
+    pub(super) fn handle_outcome(
         &mut self,
         written: Result<WriteOutcome, StorageError>,
     ) -> Result<Attempt, Status> {

@@ -119,7 +119,7 @@ pub(super) fn enforce_preconditions(
         return Err(uid_conflict(resource, target, object::text(new, "uid"), ""));
     }
     if resource.custom.as_ref().is_some_and(|rules| rules.is_terminating) {
-        let message = "create not allowed while custom resource definition is terminating";
+        let message = super::parents::DEFINITION_TERMINATING;
         let name = object::text(new, "name");
         return Err(Status::forbidden(resource.group(), resource.plural(), name, message));
     }

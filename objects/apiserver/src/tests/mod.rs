@@ -14,6 +14,7 @@ mod limits;
 mod malformed_objects;
 mod new_kind;
 mod owners;
+mod parents;
 mod pod_standards;
 mod priorities;
 mod quotas;

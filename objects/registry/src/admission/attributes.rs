@@ -1,5 +1,7 @@
 //! The description of a request under admission, like Kubernetes' `admission.Attributes`.
 
+use std::sync::OnceLock;
+
 use api_base::status::Status;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
@@ -7,6 +9,7 @@ use schema::Value;
 
 use super::reinvocation::Reinvocation;
 use crate::object;
+use crate::parent_object::ParentObject;
 use crate::request::{RequestContext, Target};
 
 /// The operation of a request under admission. A patch is an update, or a create if the object does
@@ -35,6 +38,7 @@ pub struct AdmissionAttributes<'a> {
     pub old: Option<&'a Value>,
     /// Whether the request is a dry run.
     pub dry_run: bool,
+    namespace: OnceLock<ParentObject>,
     reinvocation: Mutex<Reinvocation>,
     rollbacks: Mutex<Vec<BoxFuture<'static, ()>>>,
 }
@@ -53,8 +57,8 @@ impl<'a> AdmissionAttributes<'a> {
         old: Option<&'a Value>,
         dry_run: bool,
     ) -> Self {
-        let (reinvocation, rollbacks) = Default::default();
-        Self { context, target, operation, old, dry_run, reinvocation, rollbacks }
+        let (namespace, reinvocation, rollbacks) = Default::default();
+        Self { context, target, operation, old, dry_run, namespace, reinvocation, rollbacks }
     }
 
     /// Returns the API group, the resource and the subresource. The subresource may be empty.
@@ -89,6 +93,29 @@ impl<'a> AdmissionAttributes<'a> {
         let name = [name.as_str(), own, prefix].into_iter().find(|name| !name.is_empty());
         let (group, plural) = (resource.group(), resource.plural());
         Status::forbidden(group, plural, name.unwrap_or("Unknown"), &reason.to_string())
+    }
+
+    /// Builds the 403 error for a creation in a namespace that is being deleted.
+    pub fn namespace_terminating(&self, object: &Value) -> Status {
+        let namespace = &self.target.namespace;
+        let message = format!(
+            "unable to create new content in namespace {namespace} because it is being terminated"
+        );
+        self.forbidden(object, message).with_cause(
+            "NamespaceTerminating",
+            format!("namespace {namespace} is being terminated"),
+            "metadata.namespace",
+        )
+    }
+
+    /// Requires this namespace to be active when the object is stored. Only the first call counts,
+    /// because a later round of admission may see a successor of the namespace.
+    pub fn require_namespace(&self, namespace: ParentObject) {
+        self.namespace.get_or_init(|| namespace);
+    }
+
+    pub(crate) fn required_namespace(&self) -> Option<&ParentObject> {
+        self.namespace.get()
     }
 
     /// Returns the record of the mutating webhooks and policies that have run.

@@ -14,7 +14,7 @@ use crate::request::{RequestContext, Target};
 pub(crate) struct AdmissionChain<'a> {
     cluster: ClusterView<'a>,
     plugins: &'a [Box<dyn Plugin>],
-    request: AdmissionAttributes<'a>,
+    pub(crate) request: AdmissionAttributes<'a>,
 }
 
 impl<'a> AdmissionChain<'a> {

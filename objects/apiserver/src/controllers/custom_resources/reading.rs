@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use api_base::tables::CustomColumn;
 use api_base::tables::read::{items, text, texts};
+use api_storage::storage::Revision;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cel_rules::definition::SchemaRules;
 use registry::custom::{CustomRules, CustomVersions, ScalePaths};
-use registry::{CustomResource, Registry};
+use registry::{CustomResource, ParentObject, Registry};
 use resources::apiextensions::conditions::is_terminating;
 use resources::apiextensions::versions::{has_schema, preserves_unknown_fields};
 use schema::Value;
@@ -62,6 +63,12 @@ pub(super) fn build_custom_resource(
             scale: scale_paths(version),
             deprecation: deprecation_warning(definition, version),
             is_terminating: is_terminating(definition),
+            definition: ParentObject::new(
+                ("apiextensions.k8s.io", "v1", "customresourcedefinitions"),
+                text(definition, "metadata.name"),
+                text(definition, "metadata.uid"),
+                Revision::NONE,
+            ),
             is_served,
             versions: Arc::clone(&all),
         }));

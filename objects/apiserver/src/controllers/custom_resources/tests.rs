@@ -1,6 +1,7 @@
 //! Tests of CRDs on in-memory storage: serving, name conflicts, cleanup on deletion, and restarts.
 
 mod conversion;
+mod lifetime;
 mod stored;
 
 use std::sync::Arc;
