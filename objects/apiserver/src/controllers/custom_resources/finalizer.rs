@@ -1,12 +1,19 @@
 //! Deletes the custom objects of a CRD before the CRD itself is removed.
+//!
+//! Invariants: an object is deleted only in a version that existed while the CRD with this UID was
+//! terminating. The store, and not a cache, decides that no object is left.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::status::{Reason, Status};
-use api_base::tables::read::{is_condition_true, text};
-use registry::{DeleteOptions, ListOptions, Registry, ServedResource, Target, object};
+use api_base::tables::read::{is_condition_true, items, text};
+use api_storage::cache::Object;
+use api_storage::storage::Revision;
+use registry::{
+    DeleteOptions, ListOptions, Preconditions, Registry, RequestContext, ServedResource, Target,
+    errors, object,
+};
 use resources::apiextensions::conditions::{self, Condition, FINALIZER};
 use schema::Value;
 use tokio::sync::Notify;
@@ -45,12 +52,7 @@ async fn try_finalize(registry: &Arc<Registry>, name: &str, uid: &str) -> Result
     if is_new {
         write_condition(registry, &resource, &mut definition, in_progress, false).await?;
     }
-    let done = if is_condition_true(&definition, "Established") {
-        delete_all(registry, &definition).await?;
-        ("Terminating", "False", "InstanceDeletionCompleted", "removed all instances")
-    } else {
-        ("Terminating", "False", "NeverEstablished", "resource was never established")
-    };
+    let done = clean_up(registry, &resource, &definition).await?;
     let Some(mut definition) = get_terminating(registry, &resource, name, uid).await? else {
         return Ok(());
     };
@@ -96,50 +98,115 @@ async fn write_condition(
     write_status(registry, resource, definition.clone()).await
 }
 
-/// Deletes the CRD's custom objects, and waits for any that finalizers keep from being removed.
-async fn delete_all(registry: &Arc<Registry>, definition: &Value) -> Result<(), Status> {
+/// Removes the CRD's custom objects, and returns the condition that reports the result.
+async fn clean_up(
+    registry: &Registry,
+    definitions: &ServedResource,
+    definition: &Value,
+) -> Result<Condition<'static>, Status> {
     let (group, plural) = (text(definition, "spec.group"), text(definition, "spec.names.plural"));
-    let catalogue = registry.catalogue();
+    let folder = format!("/{group}/{plural}/");
+    let versions = registry.catalogue().versions(group, plural).to_vec();
+    if versions.iter().any(|it| it.custom.is_none() && it.folder == folder) {
+        let message = "instances overlap with built-in resources in storage";
+        return Ok(("Terminating", "False", "OverlappingBuiltInResource", message));
+    }
     // Use the storage version, because it does not need the conversion webhook, which may already
     // be gone.
-    let is_stored =
-        |resource: &&Arc<ServedResource>| resource.custom.as_ref().is_some_and(|it| it.is_stored());
-    let Some(resource) = catalogue.versions(group, plural).iter().find(is_stored) else {
-        return Ok(());
+    let uid = object::text(definition, "uid");
+    let stored = versions.iter().find(|resource| {
+        resource.custom.as_ref().is_some_and(|it| it.is_stored() && it.definition.uid() == uid)
+    });
+    if let Some(resource) = stored {
+        delete_all(registry, definitions, definition, resource).await?;
+    }
+    // A CRD whose names are free is served before it is reported as established.
+    let is_established = is_condition_true(definition, "Established");
+    let is_conflict = |it: &Value| it["type"] == "NamesAccepted" && it["status"] == "False";
+    if is_established || !items(definition, "status.conditions").iter().any(is_conflict) {
+        let keys = registry.store_for(&folder).key_revisions(&folder, Revision::NONE).await;
+        let keys = keys.map_err(|error| errors::from_storage_error(definitions, "get", &error))?;
+        // Keys of the other scope were left by an earlier CRD, and no request can reach them.
+        let is_namespaced = text(definition, "spec.scope") == "Namespaced";
+        let is_own = |key: &str| {
+            key.strip_prefix(&folder).is_some_and(|rest| rest.contains('/') == is_namespaced)
+        };
+        if let Some((key, _)) = keys.iter().find(|(key, _)| is_own(key)) {
+            return Err(Status::unavailable(format!("the store still has the key {key}")));
+        }
+    }
+    Ok(match is_established {
+        true => ("Terminating", "False", "InstanceDeletionCompleted", "removed all instances"),
+        false => ("Terminating", "False", "NeverEstablished", "resource was never established"),
+    })
+}
+
+/// Deletes the CRD's custom objects, and waits for any that finalizers keep from being removed.
+///
+/// *Errors*: 409 if the cleanup must start over.
+async fn delete_all(
+    registry: &Registry,
+    definitions: &ServedResource,
+    definition: &Value,
+    resource: &Arc<ServedResource>,
+) -> Result<(), Status> {
+    let [name, uid] = ["name", "uid"].map(|field| object::text(definition, field));
+    let start_over = || Status::modified(definitions.group(), definitions.plural(), name);
+    let all = Target {
+        resource: Arc::clone(resource),
+        namespace: String::new(),
+        name: String::new(),
+        subresource: None,
     };
     let changed = Notify::new();
     let follow = registry.cache(resource).follow(|_| changed.notify_one());
     let delete = async {
         loop {
-            let all = Target {
-                resource: Arc::clone(resource),
-                namespace: String::new(),
-                name: String::new(),
-                subresource: None,
-            };
-            let listed = registry.list(&system_context(), &all, &ListOptions::default()).await?;
-            if listed.items.is_empty() {
+            let mut listed =
+                registry.list(&system_context(), &all, &ListOptions::default()).await?.items;
+            if listed.is_empty() {
                 return registry.check_readable(resource, None, None);
             }
-            let alive = listed.items.iter().filter(|item| !is_deleting(&item.json()));
-            let namespaces: BTreeSet<&str> =
-                alive.map(|item| item.namespace().unwrap_or_default()).collect();
-            for namespace in namespaces {
-                let target = Target { namespace: namespace.to_owned(), ..all.clone() };
-                let (options, list) = (DeleteOptions::default(), ListOptions::default());
-                registry.delete_collection(&system_context(), &target, &options, &list).await?;
-            }
+            listed.retain(|item| item.read_error().is_none() && !is_deleting(&item.json()));
+            // Order: confirm the CRD after the list, which then has no object of a successor.
+            get_terminating(registry, definitions, name, uid).await?.ok_or_else(start_over)?;
+            delete_listed(registry, &all, &listed).await?;
             // A change to the CRD stops the cache that this loop follows, so start over if no event
             // arrives in time.
-            if tokio::time::timeout(IDLE_TIMEOUT, changed.notified()).await.is_err() {
-                return Err(Status::modified(group, plural, ""));
-            }
+            tokio::time::timeout(IDLE_TIMEOUT, changed.notified())
+                .await
+                .map_err(|_| start_over())?;
         }
     };
     tokio::select! {
         ended = delete => ended,
         () = follow => Ok(()),
     }
+}
+
+/// Deletes the objects that have not changed since they were listed. The UID alone would not
+/// suffice, because an undeleted object keeps it.
+async fn delete_listed(
+    registry: &Registry,
+    all: &Target,
+    listed: &[Arc<Object>],
+) -> Result<(), Status> {
+    let context = RequestContext { omits_name: true, ..system_context() };
+    for item in listed {
+        let namespace = item.namespace().unwrap_or_default().to_owned();
+        let target = Target { namespace, name: item.name().to_owned(), ..all.clone() };
+        let preconditions = Preconditions {
+            uid: Some(item.uid().to_owned()),
+            resource_version: Some(item.revision().to_string()),
+        };
+        let options = DeleteOptions { preconditions, ..DeleteOptions::default() };
+        if let Err(status) = registry.delete(&context, &target, &options).await
+            && !matches!(status.reason, Reason::NotFound | Reason::Conflict)
+        {
+            return Err(status);
+        }
+    }
+    Ok(())
 }
 
 fn is_deleting(json: &[u8]) -> bool {

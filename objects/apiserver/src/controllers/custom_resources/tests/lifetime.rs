@@ -2,6 +2,7 @@
 
 use api_storage::storage::testing::Breakable;
 
+use super::super::finalizer::finalize_definition;
 use super::*;
 
 const NAME: &str = "tabs.example.com";
@@ -50,4 +51,39 @@ async fn custom_object_is_created_only_under_the_definition_that_admitted_it() {
     assert_eq!(late.expect_err("the definition is terminating").code, 403);
     reinstall(&storage).await;
     assert_eq!(server.create(TABS, tab("c")).await.expect_err("it has another UID").code, 409);
+}
+
+#[tokio::test]
+async fn late_cleanup_leaves_the_objects_of_a_reinstalled_definition() {
+    let (storage, server) = start_lagging_server().await;
+    let marked = server.delete(&format!("{DEFINITIONS} {NAME}")).await.expect("marked");
+    let uid = object::text(&marked, "uid").to_owned();
+    let cleanup = finalize_definition(Arc::clone(&server.registry), NAME.to_owned(), uid);
+    storage.interrupt(FOLDER, cleanup, reinstall(&storage)).await;
+    server.get(&format!("{TABS} a")).await.expect("the new object stays");
+}
+
+#[tokio::test(start_paused = true)]
+async fn server_that_does_not_serve_a_definition_yet_does_not_finalize_it() {
+    let (storage, server) = start_lagging_server().await;
+    let marked = server.delete(&format!("{DEFINITIONS} {NAME}")).await.expect("marked");
+    let starting = Registry::new(KINDS, storage, RegistryOptions::default()).expect("a registry");
+    let cleanup = finalize_definition(starting, NAME.into(), object::text(&marked, "uid").into());
+    tokio::time::timeout(TIMEOUT, cleanup).await.expect_err("an object remains");
+}
+
+#[tokio::test]
+async fn cleanup_leaves_built_in_objects_under_the_same_keys() {
+    let (_storage, server) = start_with_default_namespace().await;
+    install(&server).await;
+    let name = "customresourcedefinitions.apiextensions.k8s.io";
+    let mut overlapping = definition("customresourcedefinitions", "CustomResourceDefinition");
+    let approval = json!({"api-approved.kubernetes.io": "unapproved"});
+    overlapping["metadata"] = json!({"name": name, "annotations": approval});
+    overlapping["spec"]["group"] = "apiextensions.k8s.io".into();
+    server.create(DEFINITIONS, overlapping).await.expect("valid");
+    server.wait_for(name, is_established).await;
+    server.delete(&format!("{DEFINITIONS} {name}")).await.expect("marked");
+    server.wait_for(name, |it| it.is_none()).await;
+    server.get(&format!("{TABS} a")).await.expect("the other definition is untouched");
 }
