@@ -2,21 +2,32 @@
 //! namespace is written once.
 //!
 //! Invariants: a bill is charged either to all quotas that apply to it or to none. A rejection is
-//! always based on the stored quota, never on a stale copy.
+//! always based on the stored quota, never on a stale copy. A charge is never taken back after
+//! another writer has changed the quota: a recount may have dropped the charge already, and the
+//! refund would then erase the usage of another object.
 
 use std::sync::Arc;
 
-use api_base::status::Status;
-use registry::state::{Attempt, PendingWrite};
+use api_base::status::{Reason, Status};
+use api_storage::storage::Revision;
+use registry::state::PendingWrite;
 use schema::Value;
 use values::usage::Amounts;
 
 use super::bill::{Bill, QuotaDenial};
-use super::client::NamespaceQuotas;
+use super::client::{NamespaceQuotas, revision_of};
 
-/// The amounts that a write was charged, by quota name, or the reason why a quota rejects the
-/// write.
-pub(super) type QuotaVerdict = Result<Vec<(String, Amounts)>, QuotaDenial>;
+/// The charges of a write, or the reason why a quota rejects the write.
+pub(super) type QuotaVerdict = Result<Vec<QuotaCharge>, QuotaDenial>;
+
+/// The amounts that were added to the usage of one quota.
+#[derive(Debug)]
+pub(super) struct QuotaCharge {
+    name: String,
+    amounts: Amounts,
+    /// A revision of the quota that includes the amounts.
+    revision: Revision,
+}
 
 /// The state of one quota while a batch of writes is charged to it.
 struct QuotaAccount<'a> {
@@ -35,9 +46,18 @@ impl QuotaAccount<'_> {
         Some(used)
     }
 
+    fn describe_charge(&self, amounts: Amounts) -> QuotaCharge {
+        QuotaCharge { name: self.name.clone(), amounts, revision: revision_of(&self.writing) }
+    }
+
     /// Sets this batch's charge on the quota to `total`. *Shape*: false if another writer changed
     /// the quota first.
-    async fn charge(&mut self, total: Amounts, dry_run: bool) -> Result<bool, Status> {
+    async fn charge(
+        &mut self,
+        quotas: &NamespaceQuotas,
+        total: Amounts,
+        dry_run: bool,
+    ) -> Result<bool, Status> {
         let Some((quota, mut used)) = self.writing.current.clone().zip(self.used()) else {
             return Ok(true);
         };
@@ -46,32 +66,28 @@ impl QuotaAccount<'_> {
         }
         used.add(&total);
         let charged = with_used(&quota.value, &used);
-        let Attempt::Done(revision) = self.writing.write(&charged, dry_run, None).await? else {
-            return Ok(false);
-        };
-        if !dry_run {
-            self.writing.set_current(charged, revision);
-            self.charged = total;
-        }
-        Ok(true)
+        let is_done = quotas.update(&mut self.writing, charged, dry_run).await?;
+        // After a conflict, the earlier charge of this batch may no longer be part of the usage.
+        self.charged = if is_done && !dry_run { total } else { Amounts::default() };
+        Ok(is_done)
     }
 }
 
 impl NamespaceQuotas {
     /// Charges the bills in order. For a dry run, only checks that enough quota remains.
     ///
-    /// *Errors*: the store is unreachable. Any partial charge is then refunded, as far as it is
-    /// known.
+    /// *Errors*: the store is unreachable. Any partial charge is then refunded, unless the outcome
+    /// of an update is unknown.
     pub(super) async fn charge(
         &self,
         bills: &[Arc<Bill>],
         dry_run: bool,
     ) -> Result<Vec<QuotaVerdict>, Status> {
         let mut accounts = self.load_accounts().await?;
-        let charged = charge(&mut accounts, bills, dry_run).await;
-        if charged.is_err() {
+        let charged = charge(self, &mut accounts, bills, dry_run).await;
+        if charged.as_ref().is_err_and(|error| error.reason != Reason::OutcomeUnknown) {
             for account in accounts {
-                self.refund(&account.name, &account.charged).await;
+                self.refund(&account.describe_charge(account.charged.clone())).await;
             }
         }
         charged
@@ -88,32 +104,35 @@ impl NamespaceQuotas {
         Ok(accounts)
     }
 
-    /// Refunds a charge to a quota. If the refund fails, the quota controller's next recount
-    /// corrects the usage.
-    pub(super) async fn refund(&self, name: &str, amounts: &Amounts) {
-        if amounts.is_empty() {
+    /// Refunds a charge if only this server has updated the quota since. Otherwise the quota
+    /// controller corrects the usage later.
+    pub(super) async fn refund(&self, charge: &QuotaCharge) {
+        if charge.amounts.is_empty() {
             return;
         }
-        if let Err(error) = self.try_refund(name, amounts).await {
+        if let Err(error) = self.try_refund(charge).await {
+            let name = &charge.name;
             tracing::warn!(quota = %name, error = error.message, "failed to refund a quota charge");
         }
     }
 
-    async fn try_refund(&self, name: &str, amounts: &Amounts) -> Result<(), Status> {
-        let mut writing = self.begin_update(name).await?;
-        while let Some(quota) = writing.current.clone() {
+    async fn try_refund(&self, charge: &QuotaCharge) -> Result<(), Status> {
+        let expected = self.follow_own_updates(charge.revision);
+        let mut writing = self.begin_update(&charge.name).await?;
+        if revision_of(&writing) < expected {
+            writing.was_stale().await?;
+        }
+        if let Some(quota) = writing.current.clone().filter(|quota| quota.revision == expected) {
             let mut used = Amounts::from_json(&quota.value["status"]["used"]);
-            used.reduce(amounts);
-            let refunded = with_used(&quota.value, &used);
-            if let Attempt::Done(_) = writing.write(&refunded, false, None).await? {
-                break;
-            }
+            used.reduce(&charge.amounts);
+            self.update(&mut writing, with_used(&quota.value, &used), false).await?;
         }
         Ok(())
     }
 }
 
 async fn charge(
+    quotas: &NamespaceQuotas,
     accounts: &mut [QuotaAccount<'_>],
     bills: &[Arc<Bill>],
     dry_run: bool,
@@ -134,12 +153,12 @@ async fn charge(
                     total.add(requested);
                 }
             }
-            if !account.charge(total, dry_run).await? {
+            if !account.charge(quotas, total, dry_run).await? {
                 continue 'anew;
             }
         }
         let named =
-            |(index, requested): (usize, Amounts)| (accounts[index].name.clone(), requested);
+            |(index, requested): (usize, Amounts)| accounts[index].describe_charge(requested);
         let verdict = |assessments: BillAssessment| match assessments {
             Ok(requested) => Ok(requested.into_iter().map(named).collect()),
             Err((_, reason)) => Err(reason),

@@ -1,5 +1,6 @@
 //! The ResourceQuota admission plugin. An object's usage is charged to the quotas of its namespace
-//! before the object is stored, and refunded if the object is not stored.
+//! before the object is stored, and refunded if that is safe and the object is known
+//! not to be stored.
 //!
 //! Invariants: a quota is updated only if it still has the version against which the charge was
 //! checked, so concurrent writes never exceed it together, even on several servers. A rejection is
@@ -113,8 +114,8 @@ impl Plugin for ResourceQuota {
             request.add_rollback(Box::pin(async move {
                 // Acquiring cannot fail, because the semaphore is never closed.
                 let _turn = queue.turn.acquire().await;
-                for (quota, amounts) in &paid {
-                    quotas.refund(quota, amounts).await;
+                for charge in &paid {
+                    quotas.refund(charge).await;
                 }
             }));
         }
@@ -168,8 +169,8 @@ impl BillQueue {
             Ok(verdicts) => {
                 for (entry, verdict) in batch.into_iter().zip(verdicts) {
                     if let Err(Ok(Ok(unused))) = entry.verdict.send(Ok(verdict)) {
-                        for (quota, amounts) in &unused {
-                            namespace_quotas.refund(quota, amounts).await;
+                        for charge in &unused {
+                            namespace_quotas.refund(charge).await;
                         }
                     }
                 }

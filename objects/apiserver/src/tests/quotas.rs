@@ -1,7 +1,9 @@
 //! Tests of creates and updates in a namespace that has ResourceQuotas.
 
+use api_storage::storage::testing::LostWrite;
 use futures::future::join_all;
 
+use super::unknown_outcomes::assert_ends_request;
 use super::*;
 
 const QUOTAS: &str = "resourcequotas";
@@ -124,4 +126,36 @@ async fn update_is_charged_only_for_the_quota_usage_it_adds() {
     let (code, message) = code_and_message(api.merge("services web", balanced).await);
     assert_eq!(code, 403, "{message}");
     assert!(message.ends_with("used: services.loadbalancers=0, limited: services.loadbalancers=0"));
+}
+
+#[tokio::test]
+async fn refund_after_a_recount_does_not_erase_the_charge_of_another_object() {
+    let (storage, api, other) = Api::pair().await;
+    create_quota(&api, "q", json!({"configmaps": "5"})).await;
+    api.create("configmaps", named("a")).await.expect("it is created");
+    let recount = async {
+        let status = json!({"status": {"used": {"configmaps": "1"}}});
+        other.merge("resourcequotas q status", status).await.expect("recounted");
+    };
+    let again = storage.interrupt("/configmaps/", api.create("configmaps", named("a")), recount);
+    assert_eq!(code_and_message(again.await).0, 409);
+    assert_eq!(quota_usage(&api, "q").await, json!({"configmaps": "1"}));
+}
+
+#[tokio::test]
+async fn concurrent_failed_writes_on_one_server_are_all_refunded() {
+    let (_storage, api, _) = Api::pair().await;
+    create_quota(&api, "q", json!({"configmaps": "20"})).await;
+    join_all((0..10).map(|_| api.create("configmaps", named("a")))).await;
+    assert_eq!(quota_usage(&api, "q").await, json!({"configmaps": "1"}));
+}
+
+#[tokio::test]
+async fn unknown_outcome_keeps_the_charge_and_admits_nothing() {
+    let (storage, api, _) = Api::pair().await;
+    create_quota(&api, "q", json!({"configmaps": "5"})).await;
+    let create = || api.create("configmaps", named("a"));
+    assert_ends_request(&storage, "/resourcequotas/", LostWrite::Done, create()).await;
+    assert_ends_request(&storage, "/configmaps/", LostWrite::NotDone, create()).await;
+    assert_eq!(quota_usage(&api, "q").await, json!({"configmaps": "2"}));
 }
