@@ -74,7 +74,7 @@ pub trait Behaviour: Send + Sync {
     /// Allocates the resources, such as addresses, that the new object needs and the old object
     /// does not hold, and records them in the new object.
     ///
-    /// *Errors*: nothing stays allocated after an error.
+    /// *Errors*: nothing stays allocated after an error, unless its outcome is unknown.
     async fn allocate(
         &self,
         _registry: &Registry,

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use api_base::status::Status;
 use api_storage::storage::Revision;
-use registry::{Registry, errors, object};
-use resources::core::service::addresses::{ServiceAddresses, claim};
+use registry::{Registry, object};
+use resources::core::service::addresses::{ServiceAddresses, claim, free};
 use resources::core::service::node_ports::{replace_ports_at, taken_ports};
 use schema::Value;
 
@@ -48,6 +48,12 @@ impl UnusedAddresses {
     /// unused.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let before = std::mem::take(&mut self.0);
+        // The count starts over after an outage, which may have delayed the write of a Service.
+        registry
+            .store_for("/services/specs/")
+            .current_revision()
+            .await
+            .map_err(Status::unavailable)?;
         let services = registry.list_cached(SERVICES, None).await?;
         let used: HashSet<String> =
             services.iter().flat_map(|it| ServiceAddresses::of(it).addresses).collect();
@@ -63,12 +69,12 @@ impl UnusedAddresses {
             if manager != "ipallocator.k8s.io" || used.contains(object::text(&address, "name")) {
                 continue;
             }
-            let uid = object::text(&address, "uid");
+            let [name, uid] = ["name", "uid"].map(|field| object::text(&address, field));
             let passes = before.get(uid).map_or(1, |passes| passes + 1);
             if passes < PASSES_UNUSED {
                 self.0.insert(uid.to_owned(), passes);
-            } else {
-                free_if_unused(registry, &address).await?;
+            } else if free(registry, name, |it| object::text(it, "uid") == uid).await? {
+                tracing::info!(address = name, "freed a cluster address that no Service has");
             }
         }
         Ok(())
@@ -91,56 +97,35 @@ async fn restore_addresses(registry: &Registry, cached: &Value) -> Result<(), St
     Ok(())
 }
 
-/// Deletes an `IPAddress` if its Service does not use it. Reads both objects from the store again,
-/// because the caches may be stale.
-async fn free_if_unused(registry: &Registry, address: &Value) -> Result<(), Status> {
-    let addresses = registry.resource(ADDRESSES.0, ADDRESSES.1, ADDRESSES.2);
-    let (Some(addresses), Some(services)) = (addresses, registry.resource("", "v1", "services"))
-    else {
-        return Ok(());
-    };
-    let name = object::text(address, "name");
-    let Some(current) = registry.get_latest(&addresses, "", name).await? else { return Ok(()) };
-    let parent = |field: &str| address["spec"]["parentRef"][field].as_str().unwrap_or_default();
-    let service = registry.get_latest(&services, parent("namespace"), parent("name")).await?;
-    let is_used = service
-        .is_some_and(|it| ServiceAddresses::of(&it.value).addresses.iter().any(|it| it == name));
-    if is_used || object::text(&current.value, "uid") != object::text(address, "uid") {
-        return Ok(());
-    }
-    let deleted = registry
-        .store_for(&addresses.folder)
-        .delete_if(&addresses.key("", name), current.revision)
-        .await;
-    deleted.map_err(|error| errors::from_storage_error(&addresses, "delete", &error))?;
-    tracing::info!(address = name, "freed a cluster address that no Service has");
-    Ok(())
-}
-
-/// The revision of the node port allocation, and the number of consecutive passes that saw it. A
-/// port has no UID, so only an unchanged revision shows that no request is about to store a Service
-/// with that port.
+/// The number of consecutive passes in which each node port had no Service, keyed by the revision
+/// of the allocation and the port. A port has no UID, so only an unchanged revision shows that no
+/// request is about to store a Service with that port.
 #[derive(Default)]
-pub(crate) struct UnusedPorts(Option<(Revision, u32)>);
+pub(crate) struct UnusedPorts(HashMap<(Revision, u16), u32>);
 
 impl UnusedPorts {
-    /// Frees the node ports that no Service uses, once the allocation has been unchanged for a
-    /// minute. Restores missing ports at once.
+    /// Frees the node ports that no Service has used for a minute, if the allocation has been
+    /// unchanged for that long. Restores missing ports at once.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let Some(resource) = registry.resource(SERVICES.0, SERVICES.1, SERVICES.2) else {
             return Ok(());
         };
+        let before = std::mem::take(&mut self.0);
         let (taken, revision) = taken_ports(registry, &resource).await?;
-        let passes = self.0.filter(|(known, _)| *known == revision).map_or(1, |it| it.1 + 1);
-        self.0 = Some((revision, passes.min(PASSES_UNUSED)));
-        let wanted_for = |services: Vec<Value>| -> BTreeSet<u16> {
-            let used = services.iter().flat_map(|it| ServiceAddresses::of(it).ports);
-            used.chain(taken.iter().copied().filter(|_| passes < PASSES_UNUSED)).collect()
+        let ports_of = |services: Vec<Value>| -> BTreeSet<u16> {
+            services.iter().flat_map(|it| ServiceAddresses::of(it).ports).collect()
         };
-        if wanted_for(registry.list_cached(SERVICES, None).await?) == taken {
+        if ports_of(registry.list_cached(SERVICES, None).await?) == taken {
             return Ok(());
         }
-        let wanted = wanted_for(registry.list_latest(SERVICES).await?);
+        let mut wanted = ports_of(registry.list_latest(SERVICES).await?);
+        for port in &taken - &wanted {
+            let passes = before.get(&(revision, port)).map_or(1, |passes| passes + 1);
+            if passes < PASSES_UNUSED {
+                self.0.insert((revision, port), passes);
+                wanted.insert(port);
+            }
+        }
         let (unused, missing) =
             (Vec::from_iter(&taken - &wanted), Vec::from_iter(&wanted - &taken));
         if wanted == taken || !replace_ports_at(registry, &resource, wanted, revision).await? {

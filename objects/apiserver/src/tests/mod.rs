@@ -10,6 +10,7 @@ mod endpoints;
 mod escalation;
 mod golden;
 mod invalid_values;
+mod late_deletions;
 mod limits;
 mod malformed_objects;
 mod new_kind;

@@ -89,7 +89,22 @@ async fn allocation_with_an_unknown_outcome_invites_no_retry() {
     let (storage, api, _) = Api::pair().await;
     let create = api.create("services", service("a", "ClusterIP"));
     assert_ends_request(&storage, "/ipaddresses/", LostWrite::Done, create).await;
-    api.create("services", service("a", "ClusterIP")).await.expect("created");
-    let patch = api.merge("services a", json!({"spec": {"type": "NodePort"}}));
-    assert_ends_request(&storage, "/ranges/", LostWrite::Done, patch).await;
+    let create = api.create("services", service("a", "NodePort"));
+    assert_ends_request(&storage, "/ranges/", LostWrite::Done, create).await;
+}
+
+#[tokio::test]
+async fn kubernetes_service_reuses_the_address_of_a_failed_attempt() {
+    for (prefix, lost) in [("/ipaddresses/", LostWrite::Done), ("/services/", LostWrite::NotDone)] {
+        let (storage, api, other) = Api::pair().await;
+        let mut wanted = service("kubernetes", "ClusterIP");
+        wanted["spec"]["clusterIP"] = "10.0.0.1".into();
+        let lose = async { storage.lose_next_response(lost) };
+        let first = storage.interrupt(prefix, api.create("services", wanted.clone()), lose);
+        first.await.expect_err("the outcome is unknown");
+        let win = async { drop(other.create("services", wanted.clone()).await.expect("created")) };
+        let second = storage.interrupt("/services/", api.create("services", wanted.clone()), win);
+        assert_eq!(code_and_message(second.await).0, 409);
+        assert_eq!(api.sync("networking.k8s.io/ipaddresses").await, ["10.0.0.1"]);
+    }
 }

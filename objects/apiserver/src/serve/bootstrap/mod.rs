@@ -102,8 +102,7 @@ async fn ensure(registry: &Registry, assumed: &ClusterAssumptions) -> Result<(),
     futures::future::try_join_all(namespaces).await?;
     let others = objects(assumed).into_iter().chain([token_tracking(registry)]);
     let others = others.map(|object| create_if_missing(registry, object));
-    // A failure must not cancel the other writes. A cancelled creation of the Service keeps its
-    // address, and no server becomes ready until that leak is repaired.
+    // A failure must not cancel the other writes, whose outcomes would then be unknown.
     let others = futures::future::join_all(others);
     let (others, published) = tokio::join!(others, authentication::publish(registry, assumed));
     others.into_iter().chain([published]).collect::<Result<(), _>>()?;

@@ -5,12 +5,14 @@
 //! stored where kube-apiserver stores them.
 //!
 //! Invariant: every address of a stored Service is allocated. Between the two writes an allocated
-//! address has no Service; if a server crashes at that point, `leaks` frees the address.
+//! address has no Service; if a server crashes at that point, `leaks` frees the address. The
+//! address of the `kubernetes` Service is never freed, and a new Service of that name reuses it.
 
-use api_base::status::{FieldErrors, FieldPath, Status, quoted};
-use api_base::tables::read::items;
+use api_base::status::{FieldErrors, FieldPath, Reason, Status, quoted};
+use api_base::tables::read::{items, text};
 use api_base::validation::ip;
 use api_storage::storage::WriteOutcome;
+use registry::state::Current;
 use registry::{Cidr, IpFamily, Registry, ServedResource, ServiceRanges, errors, object};
 use schema::Value;
 use serde_json::json;
@@ -86,7 +88,7 @@ impl Allocator<'_> {
         if outcome.is_ok() && may_have_ports(service) {
             outcome = self.take_ports(service, old).await;
         }
-        if outcome.is_err() && !self.dry_run {
+        if outcome.as_ref().is_err_and(|it| it.reason != Reason::OutcomeUnknown) && !self.dry_run {
             release_addresses(self.registry, service, taken).await;
         }
         outcome
@@ -157,7 +159,18 @@ impl Allocator<'_> {
         if self.dry_run || claim(self.registry, service, &address).await? {
             return Ok(address);
         }
+        if is_reserved_for(self.registry, identity_of(service), &address)
+            && self.may_reuse(service, &address).await?
+        {
+            return Ok(address);
+        }
         fail("provided IP is already allocated")
+    }
+
+    /// Returns whether an address is allocated to a Service of this name, but is not in use.
+    async fn may_reuse(&self, service: &Value, address: &str) -> Result<bool, Status> {
+        let unused = find_unused(self.registry, address).await?;
+        Ok(unused.is_some_and(|it| owner_of(&it.value) == identity_of(service)))
     }
 
     /// Allocates a free address. Compat: a dry run gets the network address as a placeholder.
@@ -244,7 +257,8 @@ pub(crate) async fn release(registry: &Registry, gone: &Value, stays: Option<&Va
 
 async fn release_addresses(registry: &Registry, service: &Value, held: ServiceAddresses) {
     for address in &held.addresses {
-        if let Err(error) = free(registry, service, address).await {
+        let is_own = |allocation: &Value| owner_of(allocation) == identity_of(service);
+        if let Err(error) = free(registry, address, is_own).await {
             tracing::warn!(address, error = error.message, "failed to release a cluster address");
         }
     }
@@ -261,23 +275,59 @@ async fn release_addresses(registry: &Registry, service: &Value, held: ServiceAd
     }
 }
 
-/// Deletes the `IPAddress` object of an address if it belongs to this Service.
-async fn free(registry: &Registry, service: &Value, address: &str) -> Result<(), Status> {
-    let Some(resource) = registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
-        return Ok(());
+/// Deletes the `IPAddress` object of an address if `is_meant` accepts the object and its Service
+/// does not use the address. Returns whether the object was deleted.
+pub async fn free(
+    registry: &Registry,
+    address: &str,
+    is_meant: impl FnOnce(&Value) -> bool + Send,
+) -> Result<bool, Status> {
+    let resource = registry.resource("networking.k8s.io", "v1", "ipaddresses");
+    let Some((resource, unused)) = resource.zip(find_unused(registry, address).await?) else {
+        return Ok(false);
     };
-    let Some(current) = registry.get_latest(&resource, "", address).await? else { return Ok(()) };
-    let parent = &current.value["spec"]["parentRef"];
-    let is_owner = parent["name"] == object::text(service, "name")
-        && parent["namespace"] == object::text(service, "namespace");
-    if is_owner {
-        let deleted = registry
-            .store_for(&resource.folder)
-            .delete_if(&resource.key("", address), current.revision)
-            .await;
-        deleted.map_err(|error| errors::from_storage_error(&resource, "delete", &error))?;
+    if !is_meant(&unused.value) || is_reserved_for(registry, owner_of(&unused.value), address) {
+        return Ok(false);
     }
-    Ok(())
+    let key = resource.key("", address);
+    let deleted = registry.store_for(&key).delete_if(&key, unused.revision).await;
+    let deleted =
+        deleted.map_err(|error| errors::from_storage_error(&resource, "delete", &error))?;
+    Ok(matches!(deleted, WriteOutcome::Done { .. }))
+}
+
+/// Returns the `IPAddress` object of an address that its Service does not use. Reads both objects
+/// from the store.
+async fn find_unused(registry: &Registry, address: &str) -> Result<Option<Current>, Status> {
+    let addresses = registry.resource("networking.k8s.io", "v1", "ipaddresses");
+    let Some((addresses, services)) = addresses.zip(registry.resource("", "v1", "services")) else {
+        return Ok(None);
+    };
+    let Some(current) = registry.get_latest(&addresses, "", address).await? else {
+        return Ok(None);
+    };
+    let (namespace, name) = owner_of(&current.value);
+    let service = registry.get_latest(&services, namespace, name).await?;
+    let used = service.map(|it| ServiceAddresses::of(&it.value)).unwrap_or_default();
+    Ok(used.addresses.iter().all(|it| it != address).then_some(current))
+}
+
+/// Returns whether these are the `kubernetes` Service and its address. No server becomes ready
+/// without that Service, so its creation must not have to wait for the repair of a leak.
+fn is_reserved_for(registry: &Registry, service: (&str, &str), address: &str) -> bool {
+    service == ("default", "kubernetes")
+        && registry
+            .service_ranges()
+            .is_some_and(|it| ip::parse(address) == Some(it.primary.first()))
+}
+
+/// Returns the namespace and the name of the Service to which an `IPAddress` belongs.
+fn owner_of(allocation: &Value) -> (&str, &str) {
+    (text(allocation, "spec.parentRef.namespace"), text(allocation, "spec.parentRef.name"))
+}
+
+fn identity_of(service: &Value) -> (&str, &str) {
+    (object::text(service, "namespace"), object::text(service, "name"))
 }
 
 /// Returns an error message if the Service has no name, because its `IPAddress` would have no
