@@ -26,6 +26,8 @@ struct PendingDeletion<'a> {
     target: &'a Target,
     options: DeleteOptions,
     write: PendingWrite<'a>,
+    /// The UID with which the object was listed, if the request deletes a collection.
+    listed_uid: Option<&'a str>,
     /// The object as this request marked it for deletion, if the removal is to follow immediately.
     own_mark: Option<Arc<Current>>,
 }
@@ -38,7 +40,7 @@ impl Registry {
         target: &Target,
         options: &DeleteOptions,
     ) -> Result<VerbResponse, Status> {
-        match self.delete_readable(context, target, options).await {
+        match self.delete_readable(context, target, options, None).await {
             Err(failure) if failure.reason == Reason::InternalError => {
                 Box::pin(self.delete_unreadable(context, target, options)).await?.ok_or(failure)
             }
@@ -53,12 +55,23 @@ impl Registry {
         context: &RequestContext,
         target: &Target,
         options: &DeleteOptions,
+        listed_uid: Option<&str>,
     ) -> Result<VerbResponse, Status> {
         target.check_namespace()?;
-        let write =
+        let mut write =
             self.begin_write(&target.resource, "delete", &target.namespace, &target.name).await?;
-        let options = options.clone();
-        let mut deleting = PendingDeletion { context, target, options, write, own_mark: None };
+        let mut options = options.clone();
+        // Compat: a slow request must not go on to delete a successor with all its contents.
+        if target.resource.rule.is_parent
+            && listed_uid.is_none()
+            && options.preconditions.uid.is_none()
+        {
+            write.was_stale().await?;
+            options.preconditions.uid =
+                write.current.as_ref().map(|it| object::text(&it.value, "uid").to_owned());
+        }
+        let mut deleting =
+            PendingDeletion { context, target, options, write, listed_uid, own_mark: None };
         loop {
             match self.attempt_deletion(&mut deleting).await {
                 Ok(Some(response)) => return Ok(response),
@@ -91,7 +104,7 @@ impl Registry {
         &self,
         deleting: &mut PendingDeletion<'_>,
     ) -> Result<Option<VerbResponse>, Status> {
-        let PendingDeletion { context, target, options, write, own_mark } = deleting;
+        let PendingDeletion { context, target, options, write, listed_uid, own_mark } = deleting;
         let resource = &*target.resource;
         // A kubelet that sees the deletion timestamp may remove the pod first, and a new pod may
         // reuse the name.
@@ -101,7 +114,8 @@ impl Registry {
                 .deletion_response(resource, mark.value.clone(), mark.revision, true, options)
                 .map(Some);
         }
-        let Some(current) = write.current.clone() else {
+        let is_meant = listed_uid.is_none() || *listed_uid == uid;
+        let Some(current) = write.current.clone().filter(|_| is_meant) else {
             return Err(Status::not_found(resource.group(), resource.plural(), &target.name));
         };
         let step =
@@ -212,26 +226,29 @@ impl Registry {
     ) -> Result<ListPage, Status> {
         let resource = &*target.resource;
         let listed = self.list(context, target, list).await?;
-        let mut targets = Vec::with_capacity(listed.items.len());
-        for item in listed.items.iter().filter(|item| item.read_error().is_none()) {
-            targets.push(Target {
+        let context = &RequestContext { omits_name: true, ..context.clone() };
+        let mut has_deleted = false;
+        // Compat: the objects are deleted sequentially, in list order.
+        for item in &listed.items {
+            if item.read_error().is_some() {
+                continue;
+            }
+            // Compat: if the request has an empty namespace, each listed object is looked up in
+            // that empty namespace.
+            let namespace = item.namespace().filter(|_| !target.lacks_namespace());
+            let item_target = Target {
                 resource: target.resource.clone(),
-                namespace: item.namespace().unwrap_or_default().to_owned(),
+                namespace: namespace.unwrap_or_default().to_owned(),
                 name: item.name().to_owned(),
                 subresource: None,
-            });
-        }
-        // Compat: if the request has an empty namespace, each listed object is looked up in that
-        // empty namespace.
-        let lacks_namespace = target.lacks_namespace();
-        targets
-            .iter_mut()
-            .filter(|_| lacks_namespace)
-            .for_each(|item_target| item_target.namespace.clear());
-        let context = &RequestContext { omits_name: true, ..context.clone() };
-        // Compat: the objects are deleted sequentially, in list order.
-        for item_target in &targets {
-            self.delete_one(context, item_target, options).await?;
+            };
+            match self.delete_readable(context, &item_target, options, Some(item.uid())).await {
+                Ok(_) => has_deleted = true,
+                Err(error) if error.reason == Reason::NotFound => {}
+                // A repeated request would also delete the successors of the deleted objects.
+                Err(error) if has_deleted => return Err(error.without_retry_delay()),
+                Err(error) => return Err(error),
+            }
             // Yield explicitly, because a dry run might never wait for the store.
             tokio::task::yield_now().await;
         }
@@ -247,19 +264,4 @@ impl Registry {
 /// the legacy field `orphanDependents` is false.
 fn response_code(gone: bool, options: &DeleteOptions) -> u16 {
     if !gone && options.orphan_dependents == Some(false) { 202 } else { 200 }
-}
-
-impl Registry {
-    /// Deletes one object of a collection. An object that is already gone is not an error.
-    async fn delete_one(
-        &self,
-        context: &RequestContext,
-        target: &Target,
-        options: &DeleteOptions,
-    ) -> Result<(), Status> {
-        match self.delete_readable(context, target, options).await {
-            Err(status) if status.reason != Reason::NotFound => Err(status),
-            _ => Ok(()),
-        }
-    }
 }

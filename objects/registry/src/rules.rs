@@ -133,6 +133,8 @@ pub struct ResourceRule {
     pub scale: Option<Scale>,
     /// Whether the objects are namespaces, which are deleted in two phases using `spec.finalizers`.
     pub is_namespace: bool,
+    /// Whether deleting an object also deletes all objects that were created under it.
+    pub is_parent: bool,
     /// Whether objects are stored with Go's escapes for `<`, `>` and `&`. kube-apiserver preserves
     /// the bytes of embedded JSON, and for this kind Kubernetes compares those bytes with Go's
     /// encoding.
@@ -170,6 +172,7 @@ impl ResourceRule {
         extract: None,
         scale: None,
         is_namespace: false,
+        is_parent: false,
         needs_go_escapes: false,
         internal_annotation: None,
         default_labels: None,

@@ -101,8 +101,9 @@ impl<'a> SystemObjects<'a> {
             }
             SystemWrite::Delete(object) => {
                 let mut options = DeleteOptions::default();
-                let version = object["metadata"]["resourceVersion"].as_str();
-                options.preconditions.resource_version = version.map(str::to_owned);
+                // An object without a version fails the precondition.
+                let version = super::object::text(&object, "resourceVersion");
+                options.preconditions.resource_version = Some(version.to_owned());
                 Box::pin(registry.delete(context, &self.target(&object, None), &options)).await
             }
         };

@@ -62,12 +62,16 @@ pub(crate) async fn run_controller(registry: &Registry, host_name: &str) {
 
 /// Deletes the expired Leases of other servers. The deletion of a Lease that has just been renewed
 /// fails on its resource version.
-async fn delete_expired(
+pub(crate) async fn delete_expired(
     registry: &Registry,
     leases: &SystemObjects<'_>,
     own_name: &str,
 ) -> Result<(), Status> {
-    for lease in registry.list_cached((GROUP, "v1", "leases"), Some(NAMESPACE)).await? {
+    for listed in registry.list_cached((GROUP, "v1", "leases"), Some(NAMESPACE)).await? {
+        // The listed copy has no resource version.
+        let Some(lease) = leases.cached(Some(NAMESPACE), text(&listed, "metadata.name")) else {
+            continue;
+        };
         let metadata = &lease["metadata"];
         if metadata["labels"][IDENTITY_LABEL] == COMPONENT
             && metadata["name"] != own_name

@@ -85,3 +85,15 @@ async fn service_resolves_to_a_ready_endpoint() {
     api.list_names(slices, ListOptions::default()).await.expect("a list");
     assert_eq!(resolve("hook", 443).await, Ok("192.0.2.2:8443".to_owned()));
 }
+
+#[tokio::test]
+async fn slow_server_does_not_remove_a_newer_server_from_the_endpoint_slice() {
+    let (storage, api, other) = Api::pair().await;
+    let announce_host = |api, host| announce(api, [192, 0, 2, host].into(), 6443);
+    announce_host(&api.registry, 7).await.expect("announced");
+    let path = "discovery.k8s.io/endpointslices kubernetes";
+    let listed = ["192.0.2.7", "192.0.2.8", "192.0.2.9"].map(|ip| json!({"addresses": [ip]}));
+    let add = async { drop(other.merge(path, json!({"endpoints": listed})).await.expect("added")) };
+    let slow = storage.interrupt("/services/endpoints/", announce_host(&api.registry, 8), add);
+    assert_eq!(slow.await.expect_err("its list is outdated").code, 409);
+}

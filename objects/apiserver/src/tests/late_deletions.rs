@@ -1,6 +1,10 @@
 //! Tests that the server deletes or releases only what it has examined.
 
+use registry::system_objects::{SystemObjects, SystemWrite};
+
+use super::parents::replace_team;
 use super::*;
+use crate::controllers::identity_lease::delete_expired;
 use crate::controllers::service_leaks::UnusedPorts;
 
 #[tokio::test]
@@ -36,4 +40,73 @@ async fn repair_leaves_a_node_port_that_a_deletion_is_about_to_release() {
     };
     let delete = api.delete("services a", DeleteOptions::default());
     storage.interrupt("/ranges/", delete, repair).await.expect("deleted");
+}
+
+#[tokio::test]
+async fn deletion_of_a_collection_leaves_the_successor_of_a_listed_object() {
+    let (storage, api, other) = Api::pair().await;
+    api.create("configmaps", named("a")).await.expect("created");
+    let replace = async {
+        other.delete("configmaps a", DeleteOptions::default()).await.expect("deleted");
+        other.create("configmaps", named("a")).await.expect("created again");
+    };
+    storage.interrupt("/", api.delete_all("configmaps"), replace).await.expect("done");
+    assert_eq!(api.sync("configmaps").await, ["a"]);
+}
+
+#[tokio::test]
+async fn slow_deletion_of_a_namespace_leaves_its_successor() {
+    let (storage, api, other) = Api::pair().await;
+    api.create("namespaces", named("team")).await.expect("created");
+    let delete = api.delete("namespaces team", DeleteOptions::default());
+    assert_eq!(code_and_message(storage.interrupt("/", delete, replace_team(&other)).await).0, 409);
+}
+
+async fn create_pod_in_phase(api: &Api, phase: &str) {
+    api.create("pods", pod("p")).await.expect("created");
+    api.merge("pods p status", json!({"status": {"phase": phase}})).await.expect("reported");
+}
+
+#[tokio::test]
+async fn eviction_of_a_finished_pod_leaves_its_successor() {
+    let (storage, api, other) = Api::pair().await;
+    let budget = json!({"metadata": {"name": "b"}, "spec": {"minAvailable": 1, "selector": {}}});
+    api.create("policy/poddisruptionbudgets", budget).await.expect("created");
+    create_pod_in_phase(&api, "Failed").await;
+    let replace = async {
+        other.delete("pods p", DeleteOptions::default()).await.expect("deleted");
+        create_pod_in_phase(&other, "Running").await;
+    };
+    let evict = api.create("pods p eviction", named("p"));
+    assert_eq!(code_and_message(storage.interrupt("/pods/", evict, replace).await).0, 404);
+}
+
+#[tokio::test]
+async fn unreadable_budget_stops_an_eviction() {
+    let (storage, api, _) = Api::pair().await;
+    create_pod_in_phase(&api, "Running").await;
+    storage.create("/poddisruptionbudgets/default/b", "garbage".into(), None).await.expect("put");
+    assert_eq!(code_and_message(api.create("pods p eviction", named("p")).await).0, 500);
+}
+
+#[tokio::test]
+async fn identity_lease_that_was_just_renewed_is_not_collected() {
+    let (storage, api, other) = Api::pair().await;
+    api.create("namespaces", named("kube-system")).await.expect("created");
+    let [leases, others] = [&api, &other].map(|api| {
+        SystemObjects::for_resource(&api.registry, "coordination.k8s.io", "leases").expect("served")
+    });
+    for name in ["a", "b"] {
+        let labels = json!({"apiserver.kubernetes.io/identity": "kube-apiserver"});
+        let metadata = json!({"name": name, "namespace": "kube-system", "labels": labels});
+        others.write(SystemWrite::Create(json!({"metadata": metadata}))).await.expect("created");
+    }
+    let renew = async {
+        let mut lease = leases.cached(Some("kube-system"), "a").expect("it is cached");
+        lease["spec"] = json!({"renewTime": "2999-01-01T00:00:00.000000Z"});
+        others.write(SystemWrite::Update(lease)).await.expect("renewed");
+    };
+    storage.interrupt("/", delete_expired(&api.registry, &leases, ""), renew).await.expect("done");
+    assert!(storage.get("/leases/kube-system/a").await.expect("read").stored.is_some());
+    assert!(storage.get("/leases/kube-system/b").await.expect("read").stored.is_none());
 }

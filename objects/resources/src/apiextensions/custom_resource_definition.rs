@@ -46,6 +46,7 @@ pub(crate) const KIND: Kind = Kind {
         generation: Generation::Spec,
         prefix: "apiextensions.k8s.io/customresourcedefinitions",
         unconditional_update: false,
+        is_parent: true,
         ..ResourceRule::BASE
     },
     printer: COLUMNS,

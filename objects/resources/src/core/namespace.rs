@@ -39,6 +39,7 @@ pub(crate) const KIND: Kind = Kind {
     },
     rule: ResourceRule {
         is_namespace: true,
+        is_parent: true,
         returns_deleted: true,
         fields: FIELDS,
         extract: Some(selectable_fields),

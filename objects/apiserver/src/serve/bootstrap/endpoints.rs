@@ -15,7 +15,7 @@ use std::time::Duration;
 use api_base::status::{Reason, Status};
 use api_storage::storage::{PageRequest, Revision, StorageError};
 use registry::{
-    CreateOptions, DeleteOptions, GetOptions, Input, IpFamily, Registry, Target, UpdateOptions,
+    CreateOptions, DeleteOptions, Input, IpFamily, Registry, Target, UpdateOptions, object,
 };
 use schema::{Value, typed};
 use serde_json::json;
@@ -99,7 +99,7 @@ pub(crate) async fn announce(registry: &Registry, ip: IpAddr, port: u16) -> Resu
         Err(StorageError::NoSpace) => return Ok(()),
         renewed => renewed.map_err(failed)?,
     };
-    reconcile_endpoints(registry, IpFamily::of(ip), port).await
+    reconcile_endpoints(registry, IpFamily::of(ip), port, false).await
 }
 
 /// Removes the address of a stopping server from the endpoints.
@@ -107,7 +107,7 @@ pub(crate) async fn withdraw(registry: &Registry, ip: IpAddr, port: u16) -> Resu
     let (storage, key) = (registry.store_for(KEYS), format!("{KEYS}{ip}"));
     let Some(existing) = storage.get(&key).await.map_err(failed)?.stored else { return Ok(()) };
     storage.delete_if(&key, existing.revision).await.map_err(failed)?;
-    reconcile_endpoints(registry, IpFamily::of(ip), port).await
+    reconcile_endpoints(registry, IpFamily::of(ip), port, true).await
 }
 
 fn failed(error: StorageError) -> Status {
@@ -118,16 +118,35 @@ async fn reconcile_endpoints(
     registry: &Registry,
     family: IpFamily,
     port: u16,
+    is_stopping: bool,
 ) -> Result<(), Status> {
+    // Order: read the objects before the keys, so that a write from outdated keys has a conflict.
+    let existing = [
+        read(registry, "", "endpoints").await?,
+        read(registry, "discovery.k8s.io", "endpointslices").await?,
+    ];
     let living = registry.store_for(KEYS).page(ALL_KEYS).await.map_err(failed)?;
     // List the addresses in key order, as kube-apiserver does.
     let mut ips: Vec<&str> =
         living.items.iter().filter_map(|it| it.key.strip_prefix(KEYS)).collect();
     ips.retain(|ip| IpFamily::of_text(ip) == Some(family));
-    for wanted in endpoints(&ips, family, port) {
-        write(registry, wanted).await?;
+    // Even this server's key has expired, so the store was slow and the servers may all be alive.
+    if ips.is_empty() && !is_stopping {
+        return Err(Status::unavailable("the keys of all API servers have expired"));
+    }
+    for (wanted, existing) in endpoints(&ips, family, port).into_iter().zip(existing) {
+        write(registry, wanted, existing).await?;
     }
     Ok(())
+}
+
+/// Returns the object `default/kubernetes` of a resource, or null if it does not exist.
+async fn read(registry: &Registry, group: &str, plural: &str) -> Result<Value, Status> {
+    let Some(resource) = registry.resource(group, "v1", plural) else { return Ok(Value::Null) };
+    let found = registry.get_latest(&resource, "default", "kubernetes").await?;
+    let Some(mut found) = found else { return Ok(Value::Null) };
+    object::set(&mut found.value, "resourceVersion", found.revision.to_string().into());
+    Ok(found.value)
 }
 
 fn endpoints(ips: &[&str], family: IpFamily, port: u16) -> [BootstrapObject; 2] {
@@ -168,7 +187,11 @@ fn endpoints(ips: &[&str], family: IpFamily, port: u16) -> [BootstrapObject; 2] 
 }
 
 /// Creates the object, or updates the endpoints, ports and labels of the existing object.
-async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Status> {
+async fn write(
+    registry: &Registry,
+    wanted: BootstrapObject,
+    mut existing: Value,
+) -> Result<(), Status> {
     let Some(resource) = registry.resource(wanted.group, "v1", wanted.plural) else {
         return Ok(());
     };
@@ -183,15 +206,11 @@ async fn write(registry: &Registry, wanted: BootstrapObject) -> Result<(), Statu
         name: "kubernetes".to_owned(),
         subresource: None,
     };
-    let mut existing: Value = match registry.get(&context(), &target, &GetOptions::default()).await
-    {
-        Ok(response) => serde_json::from_slice(response.body.bytes()).map_err(Status::internal)?,
-        Err(status) if status.reason == Reason::NotFound => Value::Null,
-        Err(status) => return Err(status),
-    };
     // The family of an EndpointSlice is immutable.
     if !existing.is_null() && existing["addressType"] != wanted.object["addressType"] {
-        registry.delete(&context(), &target, &DeleteOptions::default()).await?;
+        let mut options = DeleteOptions::default();
+        options.preconditions.uid = Some(object::text(&existing, "uid").to_owned());
+        registry.delete(&context(), &target, &options).await?;
         existing = Value::Null;
     }
     if existing.is_null() {

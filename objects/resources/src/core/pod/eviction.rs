@@ -48,27 +48,30 @@ pub(super) async fn evict(
     delete.dry_run |= options.dry_run;
     let request = Eviction { registry, context, target, dry_run: delete.dry_run };
     let resource = &*target.resource;
+    let not_found = || Status::not_found(resource.group(), resource.plural(), &target.name);
+    let mut first_uid = None;
     let mut attempts = 0;
     loop {
         attempts += 1;
         let pod = registry.get_latest(resource, &target.namespace, &target.name).await?;
-        let Some(pod) = pod else {
-            return Err(Status::not_found(resource.group(), resource.plural(), &target.name));
-        };
+        let pod = pod.ok_or_else(not_found)?;
         // Order: check the preconditions first, so that an eviction meant for a different pod does
         // not use up the budget.
         check_preconditions(resource, &delete, &pod)?;
+        // The eviction never goes on to a successor with the same name.
+        let uid = object::text(&pod.value, "uid");
+        if first_uid.get_or_insert_with(|| uid.to_owned()) != uid {
+            return Err(not_found());
+        }
         let permit = request.check_permitted(&pod.value).await?;
         let mut delete = delete.clone();
-        let version = &mut delete.preconditions.resource_version;
-        let may_retry = permit == EvictionPermit::IfUnchanged && version.is_none();
-        if may_retry {
-            *version = Some(pod.revision.to_string());
+        delete.preconditions.uid = Some(uid.to_owned());
+        if permit == EvictionPermit::IfUnchanged {
+            delete.preconditions.resource_version = Some(pod.revision.to_string());
         }
         match request.delete(delete).await {
-            Err(rejection)
-                if may_retry && rejection.reason == Reason::Conflict && attempts < ATTEMPTS_MAX => {
-            }
+            // If the client's own precondition failed, the next attempt reports that.
+            Err(rejection) if rejection.reason == Reason::Conflict && attempts < ATTEMPTS_MAX => {}
             result => return result.map(|()| VerbResponse::status(201, success(Some(201), None))),
         }
     }
@@ -153,6 +156,8 @@ impl Eviction<'_> {
             subresource: None,
         };
         let listed = registry.list(self.context, &budgets, &Default::default()).await?;
+        // The list omits an unreadable budget, which may cover the pod.
+        registry.check_readable(&resource, budgets.scope(), None)?;
         let mut matching = Vec::new();
         for item in &listed.items {
             let budget: Value = serde_json::from_slice(&item.json()).map_err(Status::internal)?;
@@ -190,7 +195,12 @@ impl Eviction<'_> {
                     return Err(rejection);
                 }
             };
-            let Some(counted) = counted else { return Ok(EvictionPermit::IfUnchanged) };
+            let Some(counted) = counted else {
+                if writing.was_stale().await? {
+                    continue;
+                }
+                return Ok(EvictionPermit::IfUnchanged);
+            };
             if let Attempt::Done(_) = writing.write(&counted, self.dry_run, None).await? {
                 return Ok(EvictionPermit::Unconditional);
             }
