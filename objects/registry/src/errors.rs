@@ -52,7 +52,7 @@ pub fn from_cache_error(resource: &ServedResource, verb: &str, error: CacheError
             Status::too_large_resource_version(requested.0, current.0, retry_after_seconds)
         }
         CacheError::Deadline => Status::plain(500, Reason::InternalError, text),
-        CacheError::NotReady => Status::too_many_requests(text, 1),
+        CacheError::NotReady | CacheError::Incomplete => Status::too_many_requests(text, 1),
         CacheError::Corrupt { message } => Status::internal(message),
         CacheError::Storage(error) => from_storage_error(resource, verb, &error),
     }

@@ -79,9 +79,8 @@ impl Registry {
             selection: scope.selection.clone(),
         };
         let listed = self.cache(resource).list(query).await;
-        let listed = listed.map_err(|error| errors::from_cache_error(resource, "list", error))?;
         self.check_named(resource, &scope)?;
-        Ok(listed)
+        listed.map_err(|error| errors::from_cache_error(resource, "list", error))
     }
 
     /// Fails like a get if a list or watch selects a single object by name and that object is

@@ -54,7 +54,10 @@ enum SchemaMismatch {
 
 impl From<SchemaMismatch> for InvalidObject {
     fn from(mismatch: SchemaMismatch) -> Self {
-        Self::Schema(mismatch.into())
+        match mismatch {
+            SchemaMismatch::Version { .. } => Self::Version(mismatch.into()),
+            _ => Self::Schema(mismatch.into()),
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Handling of stored objects that cannot be decrypted or decoded.
 //!
-//! A request for such an object fails with an error that names the object. A request for a
-//! collection skips the object, unless the request has to cover every object.
+//! A request for such an object fails with an error that names the object. The cache decides
+//! whether a request for a collection fails too, or skips the object.
 
 use api_base::access::action::{ActedOn, Action};
 use api_base::status::{Details, Status, success};
@@ -34,15 +34,13 @@ impl Registry {
         }
     }
 
-    /// Adds warnings that name the unreadable objects that are missing from a list response or out
-    /// of date in it.
+    /// Adds warnings that name the unreadable objects that are missing from a list response.
     pub(super) fn warn_about_unreadable(&self, context: &RequestContext, target: &Target) {
         let resource = &target.resource;
         let unreadable = self.cache(resource).unreadable(target.scope());
         let warnings = unreadable.iter().take(WARNINGS_MAX).map(|object| {
-            let effect = if object.is_placeholder() { "left out" } else { "shown as last read" };
             format!(
-                "{} {:?} cannot be read from the store, and is {effect}",
+                "{} {:?} cannot be read from the store, and is left out",
                 resource.kind(),
                 object.relative_key()
             )

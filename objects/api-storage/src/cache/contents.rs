@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use super::state::CacheState;
+use super::unreadable::require_readable;
 use super::{Cache, CacheError, Object};
 
 /// A version that changes when the cached objects change, but not when the store's revision
@@ -36,18 +37,13 @@ impl Cache {
 
     /// Returns all objects in key order.
     ///
-    /// *Errors*: the cache is not filled in time, or it contains an object that has never been
-    /// readable.
+    /// *Errors*: the cache is not filled in time, or it contains an unreadable object.
     pub async fn contents(&self) -> Result<(ContentsVersion, Vec<Arc<Object>>), CacheError> {
         self.ready().await?;
         let (version, snapshot) = self
             .shared
             .with_state(|state| (ContentsVersion::from_state(state), state.snapshot.clone()));
-        self.check_complete(None)?;
         let (from, to) = snapshot.range("");
-        Ok((
-            version,
-            snapshot.between(from, to).filter(|it| !it.is_placeholder()).cloned().collect(),
-        ))
+        Ok((version, require_readable(snapshot.between(from, to).cloned().collect())?))
     }
 }

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use super::ObjectError;
+use super::object::ReadFault;
 use crate::storage::{Revision, StorageError};
 
 /// The reason why a read or a watch failed.
@@ -38,6 +39,9 @@ pub enum CacheError {
     Deadline,
     /// 429 `TooManyRequests`: the cache is still being filled.
     NotReady,
+    /// 429 `TooManyRequests`: a list or watch may include an object that this server cannot read.
+    /// The message does not name the object, because the user may have no right to know it.
+    Incomplete,
     /// 500: a stored value cannot be decoded.
     Corrupt {
         /// A message that names the key and the cause.
@@ -86,8 +90,8 @@ impl From<StorageError> for CacheError {
 
 /// Compat: the message starts with the same text as kube-apiserver's.
 impl From<ObjectError> for CacheError {
-    fn from(ObjectError { key, revision, reason, is_encrypted }: ObjectError) -> Self {
-        if is_encrypted {
+    fn from(ObjectError { key, revision, reason, fault }: ObjectError) -> Self {
+        if fault == ReadFault::Decryption {
             return CacheError::Storage(StorageError::Unreadable(vec![(key, reason)]));
         }
         let message = format!(
@@ -113,6 +117,9 @@ impl fmt::Display for CacheError {
             }
             CacheError::Deadline => f.write_str("context deadline exceeded"),
             CacheError::NotReady => f.write_str("storage is (re)initializing"),
+            CacheError::Incomplete => f.write_str(
+                "this server cannot read one of the stored objects; its log names the object",
+            ),
             CacheError::Storage(error) => fmt::Display::fmt(error, f),
         }
     }

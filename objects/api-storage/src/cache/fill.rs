@@ -23,7 +23,7 @@ use super::limits::{
 use super::recent::{Event, EventKind};
 use super::snapshot::CacheSnapshot;
 use super::state::{CacheUpdate, SharedCache};
-use super::{Object, ObjectError, unreadable};
+use super::{Object, ObjectError};
 use crate::storage::{
     ChangeBatch, ChangeKind, KeyChange, PageRequest, Revision, StorageError, StorageWatch,
     StoredValue, WatchFrom,
@@ -57,9 +57,7 @@ pub(super) async fn run(shared: Arc<SharedCache>) {
 async fn fill_and_follow(shared: &Arc<SharedCache>, restores_seen: u64) {
     let (prefix, mut delay) = (&shared.shape.prefix, RETRY_PAUSE);
     loop {
-        let read = read_all(shared).await;
-        shared.lacks_key.store(matches!(read, Err(StorageError::Unreadable(_))), Ordering::Relaxed);
-        match read {
+        match read_all(shared).await {
             Ok((snapshot, revision)) => break shared.fill(snapshot, revision, restores_seen),
             Err(error) => tracing::warn!(%error, prefix, "failed to fill the cache"),
         }
@@ -96,15 +94,16 @@ async fn read_all(shared: &Arc<SharedCache>) -> Result<(CacheSnapshot, Revision)
             decoding.push_back(spawn_blocking(move || decode(&shared, &response.items)));
         } else {
             objects.extend(decode(shared, &response.items));
-            unreadable::check_key(unreadable::undecryptable(objects.iter()))?;
-            objects.iter().filter_map(|object| object.read_error()).for_each(log_unreadable);
+            let errors = objects.iter().filter_map(|object| object.read_error());
+            errors.take(StorageError::UNREADABLE_MAX).for_each(log_unreadable);
             return Ok((CacheSnapshot::from_sorted(objects), revision));
         }
     }
 }
 
 fn decode(shared: &SharedCache, page: &[StoredValue]) -> Vec<Arc<Object>> {
-    let read = |stored| shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key));
+    let read =
+        |stored| shared.read_or_placeholder(stored, |relative_key| shared.cached(relative_key));
     page.iter().filter_map(|it| read(it).inspect_err(log_unreadable).ok()).collect()
 }
 
@@ -182,11 +181,8 @@ impl<'a> Follower<'a> {
     async fn run(&mut self) -> FollowError {
         let mut decrypt_at = Instant::now() + DECRYPT_RETRY_INTERVAL;
         loop {
-            let undecryptable = self.shared.undecryptable();
-            let has_undecryptable = !undecryptable.is_empty();
-            if let Err(error) = unreadable::check_key(undecryptable) {
-                return error.into();
-            }
+            let has_undecryptable =
+                self.shared.with_state(|it| it.undecryptable().next().is_some());
             tokio::select! {
                 batch = self.watching.next() => match batch {
                     Some(Ok(batch)) => self.apply(&batch),
@@ -254,7 +250,7 @@ fn apply(
         create_revision: change.revision,
     };
     let object =
-        shared.read_or_stand_in(&stored, |relative_key| snapshot.get(relative_key).cloned());
+        shared.read_or_placeholder(&stored, |relative_key| snapshot.get(relative_key).cloned());
     let object = object.inspect_err(log_unreadable).ok()?;
     object.read_error().into_iter().for_each(log_unreadable);
     let previous = snapshot.insert(Arc::clone(&object));

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use super::watcher::{self, Audience};
 use super::{Cache, Object, WatchEvent, WatchQuery};
 
 /// The delay before a follower reopens a watch that has ended.
@@ -16,7 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of objects from which a follower may take long to read them all.
 const MANY_OBJECTS: usize = 1000;
 
-/// An update for code that follows a cache.
+/// An update for code that follows a cache. An unreadable object arrives as a placeholder.
 #[derive(Debug)]
 pub enum FollowEvent {
     /// The complete set of objects, which replaces any earlier set.
@@ -33,10 +34,13 @@ impl Cache {
         let query = WatchQuery {
             send_initial_events: Some(true),
             bookmarks: true,
+            with_placeholders: true,
             ..WatchQuery::default()
         };
         loop {
-            if let Ok(mut watcher) = self.watch(query.clone()).await {
+            if let Ok(mut watcher) =
+                watcher::open(&self.shared, query.clone(), Audience::Follower).await
+            {
                 let mut initial = Some(Vec::new());
                 while let Some(event) = watcher.next().await {
                     match (event, &mut initial) {

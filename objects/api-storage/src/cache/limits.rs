@@ -43,9 +43,8 @@ pub(super) const IDLE_PROGRESS: Duration = Duration::from_secs(10);
 /// because the caches of all resources retry at the same time.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The number of undecryptable objects of one resource above which the server is assumed to lack a
-/// key, and the interval at which decryption is retried.
-pub(super) const UNDECRYPTABLE_MAX: usize = 10;
+/// The number of undecryptable objects whose decryption is retried at a time, and the interval.
+pub(super) const DECRYPT_RETRIES_MAX: usize = 10;
 pub(super) const DECRYPT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between bookmarks for a watcher that requested them, and the time before the
 /// watch's timeout at which a final bookmark is sent.

@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use super::limits::PAGE_MAX;
 use super::query::{invalid_resource_version, parse_resource_version};
 use super::snapshot::CacheSnapshot;
-use super::state::SharedCache;
+use super::state::{CacheState, SharedCache};
 use super::token::ContinueToken;
 use super::{CacheError, ListPage, ListQuery, Match, Object, ObjectError, unreadable};
 use crate::storage::{PageRequest, Revision, StorageError, StoredValue};
@@ -27,6 +27,20 @@ enum ListState {
     NotOlder(Revision),
     /// Exactly this revision.
     Exact(Revision),
+}
+
+/// The cached state from which a list is served.
+struct ListSource {
+    snapshot: CacheSnapshot,
+    revision: Revision,
+    /// Whether a search by field finds every object that matters. A placeholder has no fields.
+    is_indexed: bool,
+}
+
+impl ListSource {
+    fn new(state: &CacheState, snapshot: CacheSnapshot, revision: Revision) -> Self {
+        Self { snapshot, revision, is_indexed: state.blocking().next().is_none() }
+    }
 }
 
 /// A list query with its resource version and continue token parsed.
@@ -84,7 +98,7 @@ impl<'a> ListPlan<'a> {
     fn matches(&self, object: &Object) -> bool {
         let named = self.query.name.as_ref().is_none_or(|name| object.name() == name);
         let is_visible = self.query.with_placeholders || !object.is_placeholder();
-        named && is_visible && self.query.selection.matches(object)
+        named && (object.blocks_reads() || (is_visible && self.query.selection.matches(object)))
     }
 
     fn selects_all(&self) -> bool {
@@ -92,7 +106,8 @@ impl<'a> ListPlan<'a> {
     }
 
     /// Returns the requested page of a snapshot.
-    fn page_from_snapshot(&self, snapshot: &CacheSnapshot, revision: Revision) -> ListPage {
+    fn page_from_snapshot(&self, source: &ListSource) -> ListPage {
+        let snapshot = &source.snapshot;
         let (mut from, to) = snapshot.range(&self.scope);
         if !self.start.is_empty() {
             from = from.max(snapshot.seek(&format!("{}{}", self.scope, self.start))).min(to);
@@ -105,13 +120,13 @@ impl<'a> ListPlan<'a> {
         let mut select = |objects: &mut dyn Iterator<Item = &Arc<Object>>| {
             items.extend(objects.filter(|object| self.matches(object)).take(limit).cloned());
         };
-        match self.query.selection.term(self.query.name.as_deref()) {
+        match self.query.selection.term(self.query.name.as_deref()).filter(|_| source.is_indexed) {
             Some(term) => select(&mut snapshot.between_with(from, to, &term)),
             None => select(&mut snapshot.between(from, to)),
         }
         let last = items.last().filter(|_| items.len() == limit);
         let left = last.map_or(0, |it| snapshot.distance(snapshot.seek(it.relative_key()), to) - 1);
-        self.build_page(items, revision, left)
+        self.build_page(items, source.revision, left)
     }
 
     /// Assembles a page. `left` is the number of objects that follow the last item.
@@ -129,7 +144,7 @@ impl<'a> ListPlan<'a> {
 /// Serves a list request.
 pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<ListPage, CacheError> {
     let plan = ListPlan::new(shared, query)?;
-    match plan.consistency {
+    let page = match plan.consistency {
         ListState::Newest => list_latest(shared, &plan).await,
         ListState::NotOlder(revision) => {
             shared.wait_ready().await?;
@@ -137,12 +152,18 @@ pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<List
             Ok(list_cached(shared, &plan))
         }
         ListState::Exact(revision) => list_exact(shared, &plan, revision).await,
+    }?;
+    match unreadable::find_page_error(&page.items) {
+        None => Ok(page),
+        // Compat: only a list with a limit and without a selector names the objects.
+        Some(error) if plan.limit > 0 && plan.selects_all() => Err(error),
+        Some(_) => Err(CacheError::Incomplete),
     }
 }
 
 fn list_cached(shared: &SharedCache, plan: &ListPlan<'_>) -> ListPage {
-    let (snapshot, revision) = shared.with_state(|state| (state.snapshot.clone(), state.synced));
-    plan.page_from_snapshot(&snapshot, revision)
+    let source = shared.with_state(|it| ListSource::new(it, it.snapshot.clone(), it.synced));
+    plan.page_from_snapshot(&source)
 }
 
 /// Serves a consistent list from the cache once the cache has caught up. Falls back to the store if
@@ -168,8 +189,9 @@ async fn list_exact(
 ) -> Result<ListPage, CacheError> {
     if shared.with_state(|state| state.ready) {
         shared.wait_for_revision(revision).await?;
-        if let Some(snapshot) = shared.with_state(|state| state.at(revision)) {
-            return Ok(plan.page_from_snapshot(&snapshot, revision));
+        let source = shared.with_state(|it| Some(ListSource::new(it, it.at(revision)?, revision)));
+        if let Some(source) = source {
+            return Ok(plan.page_from_snapshot(&source));
         }
     }
     list_from_store(shared, plan, revision).await
@@ -193,7 +215,7 @@ async fn list_from_store(
         };
         revision = response.revision;
         let (mut seen, got) = (0, response.items.len());
-        let mut stand_ins = Vec::new();
+        let mut newest_damaged = None;
         // After a restore, an equal revision does not imply an equal object.
         let restores = *shared.restores.subscribe().borrow();
         let may_reuse = shared.with_state(|state| state.restores_seen == restores);
@@ -203,27 +225,16 @@ async fn list_from_store(
             }
             seen += 1;
             let Ok(object) = read_unless_cached(shared, stored, may_reuse) else { continue };
-            stand_ins.extend(object.read_error().map(|_| Arc::clone(&object)));
+            if object.is_placeholder() && !object.blocks_reads() {
+                newest_damaged = newest_damaged.max(Some(object.revision()));
+            }
             if plan.matches(&object) {
                 items.push(object);
             }
         }
-        // Only the cache knows whether just these objects are undecryptable or an encryption key is
-        // missing.
-        let undecryptable = unreadable::undecryptable(stand_ins.iter());
-        if !undecryptable.is_empty()
-            && (shared.lacks_key.load(Ordering::Relaxed) || shared.wait_ready().await.is_err())
-        {
-            return Err(to_cache_error(
-                shared,
-                plan,
-                revision,
-                unreadable::missing_key(undecryptable),
-            ));
-        }
         // The caller queries the cache for unreadable objects afterwards, so wait until the cache
         // has seen these objects.
-        if let Some(newest) = stand_ins.iter().map(|object| object.revision()).max() {
+        if let Some(newest) = newest_damaged {
             shared.wait_for_revision(newest).await?;
         }
         let full = plan.limit != 0 && items.len() == plan.limit;
@@ -244,7 +255,7 @@ fn read_unless_cached(
     let key = shared.shape.relative_key_of(&stored.key).filter(|_| may_reuse);
     match key.and_then(|key| shared.cached(key)) {
         Some(it) if it.revision() == stored.revision && it.read_error().is_none() => Ok(it),
-        _ => shared.read_or_stand_in(stored, |relative_key| shared.cached(relative_key)),
+        _ => shared.read_or_placeholder(stored, |relative_key| shared.cached(relative_key)),
     }
 }
 
@@ -260,14 +271,6 @@ fn to_cache_error(
             CacheError::continue_expired(token.encode())
         }
         StorageError::Compacted { .. } => CacheError::list_expired(),
-        // Compat: while the cache cannot be filled, the store serves only lists with a limit and
-        // without a selector.
-        StorageError::Unreadable(_)
-            if (plan.limit == 0 || !plan.selects_all())
-                && !shared.with_state(|state| state.ready) =>
-        {
-            CacheError::NotReady
-        }
         StorageError::FutureRevision => CacheError::TooLargeResourceVersion {
             requested: revision,
             current: shared.synced_revision(),

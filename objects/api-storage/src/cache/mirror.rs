@@ -32,6 +32,9 @@ impl<T: DeserializeOwned> Mirror<T> {
     /// Follows a cache forever, and signals `changed` after each change.
     pub async fn follow(&self, cache: &Cache, changed: &Notify) {
         let parse = |object: &Arc<Object>| {
+            if object.is_placeholder() {
+                return None;
+            }
             let parsed = serde_json::from_slice(&object.json()).ok()?;
             Some((object.relative_key().to_owned(), Arc::new(parsed)))
         };

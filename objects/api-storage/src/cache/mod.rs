@@ -66,6 +66,7 @@ pub use watcher::{WatchEvent, WatchedObject, Watcher};
 
 use self::query::parse_resource_version;
 use self::state::SharedCache;
+use self::watcher::Audience;
 use crate::storage::{Revision, Storage, StoredValue};
 
 /// The watch cache of one resource.
@@ -130,7 +131,7 @@ impl Cache {
         self.entry(namespace, name).filter(|object| !object.is_placeholder())
     }
 
-    /// Returns the cached object, or its stand-in if the stored value is unreadable.
+    /// Returns the cached object, or its placeholder if the stored value is unreadable.
     fn entry(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
         let key = self.shape().key(namespace, name);
         let relative_key = key.strip_prefix(&self.shape().prefix)?;
@@ -142,6 +143,12 @@ impl Cache {
     ///
     /// *Errors*: [`CacheError::NotReady`] if the cache is not filled within three seconds.
     pub async fn in_namespace(&self, namespace: &str) -> Result<Vec<Arc<Object>>, CacheError> {
+        let mut objects = self.entries_in_namespace(namespace).await?;
+        objects.retain(|it| !it.is_placeholder());
+        Ok(objects)
+    }
+
+    async fn entries_in_namespace(&self, namespace: &str) -> Result<Vec<Arc<Object>>, CacheError> {
         let load = || self.shared.with_state(|state| (state.ready, state.snapshot.clone()));
         let (is_ready, mut snapshot) = load();
         if !is_ready {
@@ -152,7 +159,7 @@ impl Cache {
             return Ok(Vec::new());
         }
         let (from, to) = snapshot.range(&format!("{namespace}/"));
-        Ok(snapshot.between(from, to).filter(|it| !it.is_placeholder()).cloned().collect())
+        Ok(snapshot.between(from, to).cloned().collect())
     }
 
     /// Gets one object. An unset `resource_version` requests a linearizable read, `0` accepts the
@@ -182,7 +189,7 @@ impl Cache {
     ) -> Result<Option<Arc<Object>>, CacheError> {
         let key = self.shape().key(namespace, name);
         let Some(stored) = self.shared.storage.get(&key).await?.stored else { return Ok(None) };
-        match self.peek(namespace, name).filter(|cached| cached.read_error().is_none()) {
+        match self.peek(namespace, name) {
             Some(cached) if cached.revision() == stored.revision => Ok(Some(cached)),
             _ => self.read(&stored).map(Some),
         }
@@ -195,10 +202,10 @@ impl Cache {
 
     /// Opens a watch.
     ///
-    /// *Errors*: the `resourceVersion` is not a number, or the cache is not filled in time. Any
-    /// other failure, such as an expired revision, is delivered as a watch event.
+    /// *Errors*: the `resourceVersion` is not a number, the cache is not filled in time, or an
+    /// object is unreadable. Any other failure, such as an expired revision, is a watch event.
     pub async fn watch(&self, query: WatchQuery) -> Result<Watcher, CacheError> {
-        watcher::open(&self.shared, query).await
+        watcher::open(&self.shared, query, Audience::Client).await
     }
 
     /// Waits until the cache has reached `revision`. Write handlers wait for their own writes, so

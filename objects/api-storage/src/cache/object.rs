@@ -50,7 +50,10 @@ pub enum InvalidObject {
     MetadataNotAnObject,
     #[error("metadata: {0}")]
     Metadata(serde_json::Error),
-    /// Decoding rejected the kind, the version or a field.
+    /// This server cannot convert the version in which the object is stored.
+    #[error(transparent)]
+    Version(Box<dyn std::error::Error + Send + Sync>),
+    /// Decoding rejected the kind or a field.
     #[error(transparent)]
     Schema(Box<dyn std::error::Error + Send + Sync>),
 }
@@ -115,17 +118,25 @@ pub struct ObjectError {
     pub revision: Revision,
     /// The reason why the value cannot be read.
     pub reason: String,
-    /// Whether the failure is in decryption, in which case another encryption key may make the
-    /// value readable.
-    pub is_encrypted: bool,
+    pub(super) fault: ReadFault,
 }
 
-/// The reason why a cached object is only a stand-in for an unreadable stored value.
+/// The step at which reading a stored value failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReadFault {
+    /// A server with another key may be able to read the value.
+    Decryption,
+    /// A server with a newer definition, or of a newer release, may be able to read the value.
+    Conversion,
+    /// The value is damaged.
+    Decoding,
+}
+
+/// The reason why a cached object has only a name.
 #[derive(Clone)]
-struct StandIn {
+struct Placeholder {
     error: ObjectError,
-    /// Whether the stand-in has only a name, because no earlier state of the object is known.
-    is_placeholder: bool,
+    blocks_reads: bool,
 }
 
 /// An API object in the form in which it is cached and sent to clients.
@@ -145,7 +156,7 @@ pub struct Object {
     labels: BTreeMap<String, String>,
     fields: SelectableFields,
     is_outdated: bool,
-    stand_in: Option<Box<StandIn>>,
+    placeholder: Option<Box<Placeholder>>,
     /// One slot for each [`EncodedPart`]. The slots are boxed because most objects never need them.
     encoded: OnceLock<Box<[EncodedSlot; 2]>>,
 }
@@ -175,23 +186,26 @@ impl Object {
     /// *Errors*: the value cannot be decoded, or its key does not belong to this resource.
     pub fn read(shape: &ObjectShape, stored: &StoredValue) -> Result<Arc<Object>, ObjectError> {
         let (key, revision) = (&stored.key, stored.revision);
-        let fail =
-            |reason, is_encrypted| ObjectError { key: key.clone(), revision, reason, is_encrypted };
+        let fail = |reason, fault| ObjectError { key: key.clone(), revision, reason, fault };
         let Some(relative_key) = shape.relative_key_of(key) else {
-            return Err(fail(format!("no object under {:?} has such a key", shape.prefix), false));
+            let reason = format!("no object under {:?} has such a key", shape.prefix);
+            return Err(fail(reason, ReadFault::Decoding));
         };
         if let Some(reason) = stored.decryption_fault() {
-            return Err(fail(reason, true));
+            return Err(fail(reason, ReadFault::Decryption));
         }
         let object = Self::parse(shape, relative_key, &stored.value, revision);
-        object.map(Arc::new).map_err(|error| fail(error.to_string(), false))
+        object.map(Arc::new).map_err(|error| match error {
+            InvalidObject::Version(_) => fail(error.to_string(), ReadFault::Conversion),
+            _ => fail(error.to_string(), ReadFault::Decoding),
+        })
     }
 
-    /// Builds the stand-in that the cache keeps for an unreadable value: the object's last readable
-    /// state, or a placeholder.
+    /// Builds the placeholder that the cache keeps for an unreadable value. `last` is the entry
+    /// that the placeholder replaces.
     ///
     /// *Errors*: `error` itself, if the key cannot belong to an object.
-    pub(super) fn stand_in(
+    pub(super) fn placeholder(
         shape: &ObjectShape,
         error: ObjectError,
         last: Option<&Object>,
@@ -206,10 +220,10 @@ impl Object {
             let json = json!({"metadata": metadata}).to_string();
             Self::parse(&plain, relative_key, json.as_bytes(), error.revision).ok()
         };
-        let object = last.map(|last| last.at_revision(error.revision)).or_else(placeholder);
-        let Some(mut object) = object else { return Err(error) };
-        let is_placeholder = last.is_none_or(Object::is_placeholder);
-        object.stand_in = Some(Box::new(StandIn { error, is_placeholder }));
+        let Some(mut object) = placeholder() else { return Err(error) };
+        let blocks_reads = error.fault != ReadFault::Decoding
+            || last.is_some_and(|last| !last.is_placeholder() || last.blocks_reads());
+        object.placeholder = Some(Box::new(Placeholder { error, blocks_reads }));
         Ok(Arc::new(object))
     }
 
@@ -255,7 +269,7 @@ impl Object {
             labels: index.labels.unwrap_or_default(),
             fields,
             is_outdated,
-            stand_in: None,
+            placeholder: None,
             encoded: OnceLock::new(),
         })
     }
@@ -285,7 +299,7 @@ impl Object {
             labels: self.labels.clone(),
             fields: self.fields.clone(),
             is_outdated: self.is_outdated,
-            stand_in: self.stand_in.clone(),
+            placeholder: self.placeholder.clone(),
             encoded: OnceLock::new(),
         }
     }
@@ -327,14 +341,20 @@ impl Object {
         self.is_outdated
     }
 
-    /// Returns the read error if this object is a stand-in for an unreadable stored value.
+    /// Returns the read error if this object is a placeholder for an unreadable stored value.
     pub fn read_error(&self) -> Option<&ObjectError> {
-        self.stand_in.as_ref().map(|it| &it.error)
+        self.placeholder.as_ref().map(|it| &it.error)
     }
 
-    /// Returns whether this object is a stand-in that has only a name.
+    /// Returns whether this object has only a name, because its stored value is unreadable.
     pub fn is_placeholder(&self) -> bool {
-        self.stand_in.as_ref().is_some_and(|it| it.is_placeholder)
+        self.placeholder.is_some()
+    }
+
+    /// Returns whether this is a placeholder for an object that clients may know, so that a list or
+    /// watch can neither send nor omit it.
+    pub(super) fn blocks_reads(&self) -> bool {
+        self.placeholder.as_ref().is_some_and(|it| it.blocks_reads)
     }
 
     /// Returns `metadata.labels`.

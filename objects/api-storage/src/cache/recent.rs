@@ -61,6 +61,11 @@ pub(super) struct Event {
 }
 
 impl Event {
+    /// Returns whether clients cannot be sent the object before or after the change.
+    pub(super) fn blocks_reads(&self) -> bool {
+        self.previous.iter().chain([&self.object]).any(|it| it.blocks_reads())
+    }
+
     pub(super) fn new(
         kind: EventKind,
         object: Arc<Object>,

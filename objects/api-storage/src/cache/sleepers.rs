@@ -49,6 +49,13 @@ impl Sleepers {
 
     /// Wakes the watchers whose value the object has before or after the change.
     pub(super) fn wake(&mut self, event: &Event, sequence: u64) {
+        // An unreadable object may have any value.
+        if event.blocks_reads() {
+            let all = std::mem::take(&mut self.by_field).into_values();
+            for (_, sender) in all.flat_map(HashMap::into_values).flatten() {
+                let _ = sender.send(sequence);
+            }
+        }
         for (field, by_value) in &mut self.by_field {
             let states = event.previous.iter().chain([&event.object]);
             for (_, sender) in states.filter_map(|it| by_value.remove(it.field(field)?)).flatten() {

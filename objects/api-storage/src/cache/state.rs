@@ -36,8 +36,6 @@ pub(super) struct SharedCache {
     pub(super) progress_needed: Notify,
     /// Whether the store responds to progress requests.
     pub(super) supports_progress: AtomicBool,
-    /// Whether the last attempt to fill the cache found too many undecryptable objects.
-    pub(super) lacks_key: AtomicBool,
     pub(super) restores: Restores,
 }
 
@@ -51,7 +49,7 @@ pub(super) struct CacheState {
     pub(super) synced: Revision,
     pub(super) snapshot: CacheSnapshot,
     pub(super) recent: Recent,
-    /// The stand-ins for unreadable values in the snapshot, by relative key.
+    /// The placeholders for unreadable values in the snapshot, by relative key.
     pub(super) unreadable: BTreeMap<String, Arc<Object>>,
     /// The value of the restore counter when the snapshot was read.
     pub(super) restores_seen: u64,
@@ -97,7 +95,6 @@ impl SharedCache {
             sleepers: Mutex::default(),
             progress_needed: Notify::new(),
             supports_progress: AtomicBool::new(true),
-            lacks_key: AtomicBool::new(false),
             restores,
         }
     }
@@ -166,6 +163,10 @@ impl SharedCache {
         state.recent.evict(now);
         for event in update.events {
             self.sleepers.lock().wake(&event, state.recent.end());
+            if event.blocks_reads() {
+                // Invariant: the earlier snapshots have the same blocking placeholders.
+                state.earlier.clear();
+            }
             let object = &event.object;
             if object.read_error().is_some() && event.kind != EventKind::Deleted {
                 state.unreadable.insert(object.relative_key().to_owned(), Arc::clone(object));
@@ -176,7 +177,10 @@ impl SharedCache {
         }
         // Invariant: a reader who waits for a revision finds the snapshot that includes it.
         assert!(state.since <= synced, "the snapshot of {} is ahead of {synced}", state.since);
-        assert!(state.unreadable.len() <= state.snapshot.len(), "a stand-in outlived its object");
+        assert!(
+            state.unreadable.len() <= state.snapshot.len(),
+            "a placeholder outlived its object"
+        );
         drop(state);
         if has_events {
             self.notify_readers(synced);

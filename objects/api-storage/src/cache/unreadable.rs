@@ -1,15 +1,20 @@
-//! Handles stored values that cannot be decrypted or decoded.
+//! Handles stored values that cannot be decrypted, converted or decoded.
 //!
-//! Such a value stays in the cache as a stand-in: the object's last readable state if the cache had
-//! one, or else a placeholder with only a name. Only readers of metadata receive placeholders.
+//! The cache keeps a placeholder for such a value, which has only a name. A list or watch fails if
+//! it covers the placeholder of an object that clients may know: this server has read the object
+//! before, or another server may be able to read it. Any other placeholder stands for a damaged
+//! value, and only readers of metadata receive it.
 //!
-//! Invariant: no watcher sees an object as deleted because the object became unreadable. The
-//! garbage collector would otherwise delete the object's dependents.
+//! Invariants: one revision of an object never has two contents. No watcher sees an object as
+//! deleted because the object became unreadable.
 
 use std::sync::Arc;
 
-use super::limits::UNDECRYPTABLE_MAX;
-use super::state::SharedCache;
+use rand::seq::IteratorRandom as _;
+
+use super::limits::DECRYPT_RETRIES_MAX;
+use super::object::ReadFault;
+use super::state::{CacheState, SharedCache};
 use super::{Cache, CacheError, Object, ObjectError};
 use crate::storage::{StorageError, StoredValue};
 
@@ -24,41 +29,30 @@ impl Cache {
     /// a wrong key.
     pub fn decrypts_nothing(&self) -> bool {
         self.shared.with_state(|state| {
-            let count = undecryptable(state.unreadable.values()).len();
+            let count = state.undecryptable().count();
             count > 0 && count == state.snapshot.len()
         })
     }
 
     /// Returns the objects of a namespace like [`Cache::in_namespace`], but fails if one of them
-    /// has never been readable. Admission uses this method because it must not skip a rule.
+    /// is unreadable. Admission uses this method because it must not skip a rule.
     pub async fn all_in_namespace(&self, namespace: &str) -> Result<Vec<Arc<Object>>, CacheError> {
-        let objects = self.in_namespace(namespace).await?;
-        self.check_complete(Some(namespace)).map(|()| objects)
-    }
-
-    /// Fails if an object in the namespace, or in any namespace for `None`, has never been
-    /// readable.
-    pub(super) fn check_complete(&self, namespace: Option<&str>) -> Result<(), CacheError> {
-        let unreadable = self.unreadable(namespace);
-        let error =
-            unreadable.iter().filter(|it| it.is_placeholder()).find_map(|it| it.read_error());
-        error.map_or(Ok(()), |error| Err(error.clone().into()))
+        require_readable(self.entries_in_namespace(namespace).await?)
     }
 }
 
 impl SharedCache {
-    /// Decodes a value. If decoding fails, builds a stand-in from the earlier object that `last`
-    /// returns for the key.
+    /// Decodes a value, or builds its placeholder. `last` returns the earlier entry of a key.
     ///
     /// *Errors*: the key cannot belong to an object of this resource.
-    pub(super) fn read_or_stand_in(
+    pub(super) fn read_or_placeholder(
         &self,
         stored: &StoredValue,
         last: impl FnOnce(&str) -> Option<Arc<Object>>,
     ) -> Result<Arc<Object>, ObjectError> {
         Object::read(&self.shape, stored).or_else(|error| {
             let last = self.shape.relative_key_of(&stored.key).and_then(last);
-            Object::stand_in(&self.shape, error, last.as_deref())
+            Object::placeholder(&self.shape, error, last.as_deref())
         })
     }
 
@@ -67,15 +61,15 @@ impl SharedCache {
         self.with_state(|state| state.snapshot.get(relative_key).cloned())
     }
 
-    /// Returns the errors of all cached objects that cannot be decrypted.
-    pub(super) fn undecryptable(&self) -> Vec<ObjectError> {
-        self.with_state(|state| undecryptable(state.unreadable.values()))
-    }
-
     /// Returns whether an undecryptable object has become readable, because a key was added or a
     /// KMS plugin recovered.
     pub(super) async fn can_decrypt_again(&self) -> bool {
-        for error in self.undecryptable() {
+        let sample = self.with_state(|state| {
+            let sample =
+                state.undecryptable().choose_multiple(&mut rand::rng(), DECRYPT_RETRIES_MAX);
+            Vec::from_iter(sample.into_iter().cloned())
+        });
+        for error in sample {
             let stored = self.storage.get(&error.key).await.ok().and_then(|got| got.stored);
             let same = stored.filter(|stored| stored.revision == error.revision);
             if same.is_some_and(|stored| stored.decryption_fault().is_none()) {
@@ -86,19 +80,39 @@ impl SharedCache {
     }
 }
 
-pub(super) fn undecryptable<'a>(
+impl CacheState {
+    /// Returns the errors of all cached objects that cannot be decrypted.
+    pub(super) fn undecryptable(&self) -> impl Iterator<Item = &ObjectError> {
+        undecryptable(self.unreadable.values())
+    }
+
+    /// Returns the placeholders that fail the lists and watches which cover them.
+    pub(super) fn blocking(&self) -> impl Iterator<Item = &Arc<Object>> {
+        self.unreadable.values().filter(|it| it.blocks_reads())
+    }
+}
+
+fn undecryptable<'a>(
     objects: impl Iterator<Item = &'a Arc<Object>>,
-) -> Vec<ObjectError> {
-    objects.filter_map(|it| it.read_error()).filter(|it| it.is_encrypted).cloned().collect()
+) -> impl Iterator<Item = &'a ObjectError> {
+    objects.filter_map(|it| it.read_error()).filter(|it| it.fault == ReadFault::Decryption)
 }
 
-/// Fails if so many objects are undecryptable that the server must be missing a key. Serving lists
-/// without those objects would do more harm than failing the lists.
-pub(super) fn check_key(undecryptable: Vec<ObjectError>) -> Result<(), StorageError> {
-    if undecryptable.len() <= UNDECRYPTABLE_MAX { Ok(()) } else { Err(missing_key(undecryptable)) }
+/// Returns the objects, unless one of them is a placeholder.
+pub(super) fn require_readable(objects: Vec<Arc<Object>>) -> Result<Vec<Arc<Object>>, CacheError> {
+    match objects.iter().find_map(|it| it.read_error()) {
+        Some(error) => Err(error.clone().into()),
+        None => Ok(objects),
+    }
 }
 
-pub(super) fn missing_key(undecryptable: Vec<ObjectError>) -> StorageError {
-    let named = undecryptable.into_iter().take(StorageError::UNREADABLE_MAX);
-    StorageError::Unreadable(named.map(|it| (format!("/registry{}", it.key), it.reason)).collect())
+/// Returns the error that names the objects which fail a page of a list, if there are any.
+pub(super) fn find_page_error(items: &[Arc<Object>]) -> Option<CacheError> {
+    let first = items.iter().find(|it| it.blocks_reads())?.read_error()?;
+    if first.fault != ReadFault::Decryption {
+        return Some(first.clone().into());
+    }
+    let named = undecryptable(items.iter()).take(StorageError::UNREADABLE_MAX);
+    let named = named.map(|it| (format!("/registry{}", it.key), it.reason.clone()));
+    Some(StorageError::Unreadable(named.collect()).into())
 }

@@ -76,6 +76,15 @@ impl WatchedObject {
     }
 }
 
+/// The receiver of a watch's events.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    /// A client of the API, whose watch fails at an object that it cannot be sent.
+    Client,
+    /// A part of this server, which handles placeholders itself.
+    Follower,
+}
+
 /// An open watch on a cache.
 pub struct Watcher {
     shared: Arc<SharedCache>,
@@ -89,6 +98,7 @@ pub struct Watcher {
     /// Set while the watcher skips the changes that lack `term`.
     sleeper: Option<Sleeper>,
     with_placeholders: bool,
+    audience: Audience,
     /// The queued events, which are sent before any other events.
     ready: VecDeque<WatchEvent>,
     initial: Option<Initial>,
@@ -127,16 +137,17 @@ impl std::fmt::Debug for Watcher {
 
 /// Opens a watch.
 ///
-/// *Errors*: the revision is invalid, or the cache is not filled in time. Other errors are sent as
-/// events, as kube-apiserver does once it has accepted a watch.
+/// *Errors*: the revision is invalid, the cache is not filled in time, or an object is unreadable.
+/// Other errors are sent as events, as kube-apiserver does once it has accepted a watch.
 pub(super) async fn open(
     shared: &Arc<SharedCache>,
     query: WatchQuery,
+    audience: Audience,
 ) -> Result<Watcher, CacheError> {
     parse_resource_version(query.resource_version.as_deref())?;
     shared.wait_ready().await?;
     let requested = start_revision_with_timeout(shared, &query).await;
-    let mut watcher = Watcher::new(shared, &query);
+    let mut watcher = Watcher::new(shared, &query, audience);
     let initial = query.send_initial_events;
     let begin = |requested| shared.with_state(|state| watcher.begin(state, requested, initial));
     match requested.and_then(begin) {
@@ -152,6 +163,7 @@ pub(super) async fn open(
             watcher.initial = Some(Initial { snapshot, at, to, bookmark });
         }
         Ok(WatchOrigin::AfterRevision) => {}
+        Err(error @ CacheError::Incomplete) => return Err(error),
         Err(error) => watcher.fail(error),
     }
     Ok(watcher)
@@ -201,7 +213,7 @@ async fn start_revision(shared: &SharedCache, query: &WatchQuery) -> Result<Revi
 }
 
 impl Watcher {
-    fn new(shared: &Arc<SharedCache>, query: &WatchQuery) -> Self {
+    fn new(shared: &Arc<SharedCache>, query: &WatchQuery, audience: Audience) -> Self {
         let namespace = query.namespace.clone().filter(|_| shared.shape.namespaced);
         let in_namespace = || Some(FieldValue::new("metadata.namespace", namespace.as_deref()?));
         let term = query.selection.term(query.name.as_deref()).or_else(in_namespace);
@@ -216,6 +228,7 @@ impl Watcher {
             name: query.name.clone(),
             selection: query.selection.clone(),
             with_placeholders: query.with_placeholders,
+            audience,
             ready: VecDeque::new(),
             initial: None,
             next: 0,
@@ -238,6 +251,9 @@ impl Watcher {
         requested: Revision,
         initial: Option<bool>,
     ) -> Result<WatchOrigin, CacheError> {
+        if self.audience == Audience::Client && state.blocking().any(|it| self.covers(it)) {
+            return Err(CacheError::Incomplete);
+        }
         self.generation = state.generation;
         self.next = state.recent.end();
         match initial {
@@ -336,17 +352,27 @@ impl Watcher {
             RecentLookup::Closed | RecentLookup::Events(None) => self.is_finished = true,
             RecentLookup::Expired(floor) => self.fail(CacheError::watch_expired(self.after, floor)),
             RecentLookup::Events(Some(events)) if events.is_empty() => return false,
-            RecentLookup::Events(Some(events)) => {
-                self.next += events.len() as u64;
-                let unsent = events.iter().filter(|e| e.object.revision() > self.after);
-                let unsent: Vec<_> = unsent.filter_map(|event| self.event_for(event)).collect();
-                self.ready.extend(unsent);
-                if let Some(last) = events.last() {
-                    self.after = self.after.max(last.object.revision());
-                }
-            }
+            RecentLookup::Events(Some(events)) => self.enqueue(&events),
         }
         true
+    }
+
+    /// Queues the events for these changes. A change that cannot be sent ends the watch with 410,
+    /// because the client must not resume past it.
+    fn enqueue(&mut self, events: &[Arc<Event>]) {
+        self.next += events.len() as u64;
+        let after = self.after;
+        for event in events.iter().filter(|it| it.object.revision() > after) {
+            let revision = event.object.revision();
+            if event.blocks_reads()
+                && self.audience == Audience::Client
+                && self.covers(&event.object)
+            {
+                return self.fail(CacheError::watch_expired(self.after, revision));
+            }
+            self.ready.extend(self.event_for(event));
+            self.after = revision;
+        }
     }
 
     /// Returns the event that this watcher gets for a change, if any.
@@ -368,9 +394,14 @@ impl Watcher {
         })
     }
 
-    fn selects(&self, object: &Object) -> bool {
+    /// Returns whether the watch can include an object, whatever its contents are.
+    fn covers(&self, object: &Object) -> bool {
         self.namespace.as_deref().is_none_or(|namespace| object.namespace() == Some(namespace))
             && self.name.as_deref().is_none_or(|name| object.name() == name)
+    }
+
+    fn selects(&self, object: &Object) -> bool {
+        self.covers(object)
             && (self.with_placeholders || !object.is_placeholder())
             && self.selection.matches(object)
     }

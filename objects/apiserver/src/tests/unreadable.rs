@@ -10,11 +10,14 @@ use super::stored::store;
 use super::*;
 
 const BAD: &str = "/configmaps/default/bad";
-const VALUES: [&[u8]; 7] = [
+/// Values that a server with another key, or of another release, may be able to read.
+const FOREIGN: [&[u8]; 2] = [
+    b"k8s:enc:aesgcm:v1:other:garbage",
+    br#"{"apiVersion":"v2","kind":"ConfigMap","metadata":{"name":"bad"}}"#,
+];
+const DAMAGED: [&[u8]; 5] = [
     b"garbage",
     b"k8s\0garbage",
-    b"k8s:enc:aesgcm:v1:lost:garbage",
-    br#"{"apiVersion":"v9","kind":"ConfigMap","metadata":{"name":"bad"}}"#,
     br#"{"apiVersion":"v1","kind":"Secret","metadata":{"name":"bad"}}"#,
     br#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"bad"},"data":7}"#,
     br#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"bad"},"data":{]}"#,
@@ -48,8 +51,8 @@ async fn next_event(watcher: &mut Watcher) -> String {
 }
 
 #[tokio::test]
-async fn unreadable_object_can_only_be_deleted_and_does_not_hide_other_objects() {
-    for value in VALUES {
+async fn damaged_object_can_only_be_deleted_and_does_not_hide_other_objects() {
+    for value in DAMAGED {
         let api = Api::new().await;
         store(&api, BAD, value).await;
         let mut watcher = watch(&api).await;
@@ -76,16 +79,51 @@ async fn unreadable_object_can_only_be_deleted_and_does_not_hide_other_objects()
 }
 
 #[tokio::test]
-async fn an_object_that_becomes_unreadable_is_not_reported_as_deleted() {
+async fn an_object_that_becomes_unreadable_is_reported_neither_as_deleted_nor_with_old_contents() {
+    for value in FOREIGN.into_iter().chain(DAMAGED) {
+        let api = Api::new().await;
+        api.create("configmaps", named("bad")).await.expect("created");
+        let mut watcher = watch(&api).await;
+        store(&api, BAD, value).await;
+        assert!(next_event(&mut watcher).await.contains("too old resource version"));
+        assert_eq!(names(&api).await.expect_err("incomplete").code, 429);
+        assert_eq!(code_and_message(api.merge("configmaps bad", json!({})).await).0, 500);
+        api.delete("configmaps bad", ignoring_read_errors()).await.expect("deleted");
+        assert!(names(&api).await.expect("listed").is_empty());
+    }
+}
+
+#[tokio::test]
+async fn an_object_that_another_server_may_read_fails_only_the_lists_that_cover_it() {
+    for value in FOREIGN {
+        let api = Api::new().await;
+        api.create("configmaps", named("good")).await.expect("created");
+        store(&api, BAD, value).await;
+        let by_label = ListOptions { label_selector: "a=b".to_owned(), ..ListOptions::default() };
+        for options in [ListOptions::default(), metadata_only(), by_label] {
+            let failure = api.list_names("configmaps", options).await.expect_err("incomplete");
+            assert!(failure.code == 429 && !failure.message.contains(BAD), "{failure:?}");
+        }
+        let page = ListOptions { limit: 500, ..ListOptions::default() };
+        let failure = api.list_names("configmaps", page).await.expect_err("incomplete");
+        assert!(failure.code == 500 && failure.message.contains(BAD), "{failure:?}");
+        let other = api.list_names("configmaps good", ListOptions::default()).await;
+        assert_eq!(other.expect("listed"), ["good"]);
+    }
+}
+
+#[tokio::test]
+async fn an_undecryptable_pod_fails_the_lists_and_idle_watches_of_every_node() {
     let api = Api::new().await;
-    api.create("configmaps", named("bad")).await.expect("created");
-    let mut watcher = watch(&api).await;
-    store(&api, BAD, "garbage").await;
-    assert_eq!(next_event(&mut watcher).await, "modified bad");
-    assert_eq!(names(&api).await.expect("listed"), ["bad"]);
-    assert_eq!(code_and_message(api.merge("configmaps bad", json!({})).await).0, 500);
-    api.delete("configmaps bad", DeleteOptions::default()).await.expect("deleted");
-    assert_eq!(next_event(&mut watcher).await, "deleted bad");
+    let on_node =
+        || ListOptions { field_selector: "spec.nodeName=n".to_owned(), ..Default::default() };
+    let open = async || api.registry.watch(&api.context, &api.target("pods"), &on_node()).await;
+    let mut watcher = open().await.expect("opened");
+    let (event, ()) =
+        tokio::join!(next_event(&mut watcher), store(&api, "/pods/default/a", FOREIGN[0]));
+    assert!(event.contains("too old resource version"), "{event}");
+    assert_eq!(api.list_names("pods", on_node()).await.expect_err("incomplete").code, 429);
+    assert_eq!(open().await.expect_err("incomplete").code, 429);
 }
 
 #[tokio::test]
@@ -141,25 +179,27 @@ async fn api_with_undecryptable_objects(count: usize) -> (Api, EncryptedStorage)
 async fn undecryptable_objects_can_be_deleted_or_reappear_when_their_key_is_added() {
     let (api, storage) = api_with_undecryptable_objects(2).await;
     api.create("configmaps", named("new")).await.expect("created");
-    assert_eq!(names(&api).await.expect("listed"), ["new"]);
+    assert_eq!(names(&api).await.expect_err("incomplete").code, 429);
     assert_eq!(
         code_and_message(api.delete("configmaps old0", DeleteOptions::default()).await).0,
         403
     );
     api.delete("configmaps old0", ignoring_read_errors()).await.expect("deleted");
-    let mut watcher = watch(&api).await;
+    let (target, options) = (api.target("configmaps absent"), ListOptions::default());
+    let mut watcher = api.registry.watch(&api.context, &target, &options).await.expect("opened");
     storage.set_configuration(encryption_config(&["new", "old"]));
     assert!(next_event(&mut watcher).await.contains("too old resource version"));
     assert_eq!(names(&api).await.expect("listed"), ["new", "old1"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn list_fails_when_many_objects_cannot_be_decrypted() {
+async fn undecryptable_objects_fail_lists_but_not_readiness() {
     let (api, _) = api_with_undecryptable_objects(11).await;
     let page = ListOptions { limit: 500, ..ListOptions::default() };
     let failure = api.list_names("configmaps", page).await.expect_err("no list");
     assert!(failure.message.contains("/registry/configmaps/default/old0"), "{failure:?}");
-    assert!(!api.registry.cache(&api.resource("configmaps")).is_ready());
+    api.create("configmaps", named("new")).await.expect("created");
+    tokio::time::timeout(Duration::from_secs(60), api.registry.ready()).await.expect("ready");
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ impl StoredReader for CustomRules {
         if !value.is_object() {
             return Err(InvalidObject::NotAnObject);
         }
-        self.versions.check_known(&value).map_err(|error| InvalidObject::Schema(error.into()))?;
+        self.versions.check_known(&value).map_err(|error| InvalidObject::Version(error.into()))?;
         let before = value.clone();
         value["apiVersion"] = self.api_version.as_str().into();
         // Compat: objects from before Kubernetes 1.11 have no generation.

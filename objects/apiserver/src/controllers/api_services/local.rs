@@ -59,7 +59,11 @@ pub(crate) async fn run_controller(registry: Arc<Registry>, ready: oneshot::Send
             let (Some(existing), Some(defined)) = (existing.current(), defined.current()) else {
                 continue;
             };
-            let writes = plan_writes(&objects, &existing, desired_api_services(&defined));
+            let mut writes = plan_writes(&objects, &existing, desired_api_services(&defined));
+            // An unreadable CRD may still need its APIService.
+            if !definitions.cache().unreadable(None).is_empty() {
+                writes.retain(|it| !matches!(it, SystemWrite::Delete(_)));
+            }
             let is_written = objects.write_all(writes).await;
             if !is_written {
                 changed.notify_one();

@@ -270,8 +270,9 @@ impl DefinitionController {
     }
 }
 
+/// Pairs a CRD with its name. An unreadable CRD is not served.
 fn keyed_by_name(object: Arc<Object>) -> (String, Option<Arc<Object>>) {
-    (object.name().to_owned(), Some(object))
+    (object.name().to_owned(), Some(object).filter(|it| !it.is_placeholder()))
 }
 
 /// A pending change to the catalogue: the schemas to stop serving, and the resources to serve
