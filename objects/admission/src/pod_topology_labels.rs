@@ -3,7 +3,7 @@
 
 use api_base::status::Status;
 use api_base::validation::edit::{ensure_object, set};
-use api_storage::cache::Object;
+use api_storage::cache::{ListQuery, Object};
 use async_trait::async_trait;
 use registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin};
 use schema::Value;
@@ -38,7 +38,15 @@ impl Plugin for PodTopologyLabels {
         } else {
             return Ok(());
         };
-        if let Some(node) = node.as_str().and_then(|name| cluster.peek(NODES, "", name)) {
+        let Some(name) = node.as_str() else { return Ok(()) };
+        let node = match cluster.try_peek(NODES, "", name) {
+            Ok(node) => node,
+            Err(_) => {
+                let query = ListQuery { name: Some(name.to_owned()), ..ListQuery::default() };
+                cluster.list(NODES, query).await?.pop()
+            }
+        };
+        if let Some(node) = node {
             copy_labels(&node, object);
         }
         Ok(())

@@ -6,6 +6,7 @@
 use std::sync::{Arc, OnceLock};
 
 use api_base::access::issuer::Issuer;
+use api_base::metrics::{Family, MetricFamily};
 use api_base::status::{FieldErrors, Status};
 use api_base::validation::at::At;
 use api_storage::cache::{Cache, ObjectShape, Restores, StoredReader};
@@ -191,6 +192,23 @@ impl Registry {
             };
             Cache::start_in_group(self.storage_of(resource), shape, self.restores.clone())
         })
+    }
+
+    /// Returns the state of the caches that have been started, for `/metrics`.
+    pub fn cache_metrics(&self) -> [MetricFamily; 2] {
+        let labels = ["group", "version", "resource"];
+        let help = "0 while the watch cache of a resource is not filled, or cannot be reloaded.";
+        let ready = Family::gauge("engram_apiserver_cache_ready", help, labels);
+        let help = "Stored objects that this server cannot decrypt, convert or decode.";
+        let unreadable = Family::gauge("engram_apiserver_unreadable_objects", help, labels);
+        for resource in self.catalogue().resources() {
+            let Some(cache) = resource.slot.get() else { continue };
+            let labels = [resource.group(), resource.facts.version.as_str(), resource.plural()];
+            ready.series(labels).set(cache.is_ready().into());
+            let count = cache.unreadable(None).len();
+            unreadable.series(labels).set(i64::try_from(count).unwrap_or(i64::MAX));
+        }
+        [ready.collect(), unreadable.collect()]
     }
 
     /// Notifies the caches of a store that its history has been compacted up to `revision`.

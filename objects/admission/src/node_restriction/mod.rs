@@ -168,7 +168,9 @@ impl RequestingNode<'_> {
         namespace: Option<&str>,
         name: &str,
     ) -> Result<Value, NodeRejection> {
-        let there = self.cluster.peek((group, "v1", plural), namespace.unwrap_or_default(), name);
+        let there =
+            self.cluster.try_peek((group, "v1", plural), namespace.unwrap_or_default(), name);
+        let there = there.map_err(NodeRejection::Other)?;
         // Compat: kube-apiserver's listers name the resource in the singular.
         let singular = plural.strip_suffix('s').unwrap_or(plural);
         let there =

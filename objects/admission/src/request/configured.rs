@@ -66,7 +66,7 @@ impl<T> Configurations<T> {
         let known = Arc::clone(&self.latest.lock());
         let Some(resource) = self.resource(cluster) else { return Ok(known) };
         let cache = cluster.cache(resource);
-        if known.version == Some(cache.contents_version()) {
+        if known.version.is_some() && known.version == cache.contents_version() {
             return Ok(known);
         }
         let contents = cache.contents().await;

@@ -30,9 +30,9 @@ impl Cache {
         self.shared.with_state(|state| state.ready && state.snapshot.len() == 0)
     }
 
-    /// Returns the current version of the cached objects.
-    pub fn contents_version(&self) -> ContentsVersion {
-        self.shared.with_state(ContentsVersion::from_state)
+    /// Returns the current version of the cached objects, or `None` while the cache is not filled.
+    pub fn contents_version(&self) -> Option<ContentsVersion> {
+        self.shared.with_state(|state| state.ready.then(|| ContentsVersion::from_state(state)))
     }
 
     /// Returns all objects in key order.

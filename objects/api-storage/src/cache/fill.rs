@@ -4,11 +4,12 @@
 //! snapshot, and publishes that copy together with the events for watchers. A broken watch is
 //! reopened at the revision after the last one seen, so no change is missed. If that revision was
 //! compacted or the store was restored, the task lists all objects again and existing watchers are
-//! closed.
+//! closed. The cache serves no reads until that list succeeds.
 //!
 //! Must not know: readers and watchers.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -17,8 +18,8 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
 use super::limits::{
-    DECRYPT_RETRY_INTERVAL, FILL_PAGE, FILL_THREADS, IDLE_PROGRESS, PROGRESS_RETRY_INTERVAL,
-    RETRY_PAUSE, RETRY_PAUSE_MAX,
+    DECRYPT_RETRY_INTERVAL, FILL_PAGE, FILL_THREADS, FRESH_TIMEOUT, IDLE_PROGRESS,
+    PROGRESS_RETRY_INTERVAL, RETRY_PAUSE, RETRY_PAUSE_MAX,
 };
 use super::recent::{Event, EventKind};
 use super::snapshot::CacheSnapshot;
@@ -50,19 +51,32 @@ pub(super) async fn run(shared: Arc<SharedCache>) {
             // The sender lives as long as `shared`.
             _ = restores.changed() => {}
         }
+        shared.begin_reload();
     }
 }
 
 /// Fills the cache and follows the watch. Returns when the cache must be reloaded.
 async fn fill_and_follow(shared: &Arc<SharedCache>, restores_seen: u64) {
-    let (prefix, mut delay) = (&shared.shape.prefix, RETRY_PAUSE);
-    loop {
-        match read_all(shared).await {
-            Ok((snapshot, revision)) => break shared.fill(snapshot, revision, restores_seen),
-            Err(error) => tracing::warn!(%error, prefix, "failed to fill the cache"),
+    let prefix = &shared.shape.prefix;
+    let mut read = pin!(async {
+        let mut delay = RETRY_PAUSE;
+        loop {
+            match read_all(shared).await {
+                Ok(all) => return all,
+                Err(error) => tracing::warn!(%error, prefix, "failed to fill the cache"),
+            }
+            back_off(&mut delay).await;
         }
-        back_off(&mut delay).await;
-    }
+    });
+    // Watchers wait for a quick reload, so that their next list finds the cache filled.
+    let (snapshot, revision) = match tokio::time::timeout(FRESH_TIMEOUT, &mut read).await {
+        Ok(all) => all,
+        Err(_) => {
+            shared.expire_watchers();
+            read.await
+        }
+    };
+    shared.fill(snapshot, revision, restores_seen);
     match follow(shared).await {
         FollowError::Restored => shared.announce_restore(restores_seen),
         error => tracing::warn!(%error, prefix, "reloading the cache from the store"),

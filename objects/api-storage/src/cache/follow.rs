@@ -26,6 +26,9 @@ pub enum FollowEvent {
     Put(Arc<Object>),
     /// An object was deleted.
     Gone(Arc<Object>),
+    /// The cache cannot be reloaded, so the objects are unknown until the next `All`. This is never
+    /// the first event.
+    Stale,
 }
 
 impl Cache {
@@ -37,6 +40,7 @@ impl Cache {
             with_placeholders: true,
             ..WatchQuery::default()
         };
+        let mut is_current = false;
         loop {
             if let Ok(mut watcher) =
                 watcher::open(&self.shared, query.clone(), Audience::Follower).await
@@ -49,6 +53,7 @@ impl Cache {
                         }
                         (WatchEvent::Bookmark { initial_events_end: true, .. }, initial) => {
                             pass_all(initial.take().unwrap_or_default(), &mut on_event);
+                            is_current = true;
                         }
                         (WatchEvent::Added(object) | WatchEvent::Modified(object), _) => {
                             on_event(FollowEvent::Put(Arc::clone(object.object())));
@@ -60,6 +65,9 @@ impl Cache {
                         (WatchEvent::Error(_), _) => break,
                     }
                 }
+            }
+            if !self.is_ready() && std::mem::take(&mut is_current) {
+                on_event(FollowEvent::Stale);
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

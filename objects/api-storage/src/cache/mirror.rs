@@ -24,7 +24,7 @@ impl<T> Default for Mirror<T> {
 }
 
 impl<T: DeserializeOwned> Mirror<T> {
-    /// Returns the current objects, or `None` until the cache has been read once.
+    /// Returns the current objects, or `None` while the cache is not filled.
     pub fn current(&self) -> Option<ByName<T>> {
         self.0.lock().clone()
     }
@@ -39,12 +39,13 @@ impl<T: DeserializeOwned> Mirror<T> {
             Some((object.relative_key().to_owned(), Arc::new(parsed)))
         };
         let apply_change = |change| {
-            let mut objects = self.0.lock();
-            let objects = objects.get_or_insert_default();
+            let mut known = self.0.lock();
+            let objects = known.get_or_insert_default();
             match change {
                 FollowEvent::All(all) => *objects = all.iter().filter_map(parse).collect(),
                 FollowEvent::Put(object) => objects.extend(parse(&object)),
                 FollowEvent::Gone(object) => drop(objects.remove(object.relative_key())),
+                FollowEvent::Stale => *known = None,
             }
             changed.notify_one();
         };

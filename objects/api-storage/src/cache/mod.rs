@@ -10,6 +10,7 @@
 //!   began, including writes through other API servers. The list gets the store's current revision
 //!   and waits until the cache has reached it.
 //! - A watcher sees every matching change exactly once and in order, or the watcher is closed.
+//! - A cache that has missed changes serves no reads until it has been reloaded.
 //! - An object's bytes are stored once, regardless of how many watchers and lists send them.
 //!
 //!
@@ -125,17 +126,29 @@ impl Cache {
     }
 
     /// Returns the cached object, which may be stale. Writes use this object as a first guess of
-    /// the current state.
+    /// the current state. `None` does not show that the object is absent.
     #[must_use]
     pub fn peek(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
-        self.entry(namespace, name).filter(|object| !object.is_placeholder())
+        self.try_peek(namespace, name).ok().flatten()
     }
 
-    /// Returns the cached object, or its placeholder if the stored value is unreadable.
-    fn entry(&self, namespace: Option<&str>, name: &str) -> Option<Arc<Object>> {
+    /// Returns the cached object, or `None` if it did not exist at the cache's revision.
+    ///
+    /// *Errors*: the cache is not filled, or the object is unreadable.
+    pub fn try_peek(
+        &self,
+        namespace: Option<&str>,
+        name: &str,
+    ) -> Result<Option<Arc<Object>>, CacheError> {
         let key = self.shape().key(namespace, name);
-        let relative_key = key.strip_prefix(&self.shape().prefix)?;
-        self.shared.cached(relative_key)
+        let relative_key = &key[self.shape().prefix.len()..];
+        let found =
+            self.shared.with_state(|it| it.ready.then(|| it.snapshot.get(relative_key).cloned()));
+        let found = found.ok_or(CacheError::NotReady)?;
+        match found.as_ref().and_then(|it| it.read_error()) {
+            Some(error) => Err(error.clone().into()),
+            None => Ok(found),
+        }
     }
 
     /// Returns the currently cached objects of a namespace, sorted by name. This is cheap enough
@@ -176,9 +189,9 @@ impl Cache {
             return self.get_stored(namespace, name).await;
         }
         self.wait_for_revision(requested).await?;
-        match self.entry(namespace, name) {
-            Some(cached) if cached.read_error().is_some() => self.get_stored(namespace, name).await,
-            cached => Ok(cached),
+        match self.try_peek(namespace, name) {
+            Ok(cached) => Ok(cached),
+            Err(_) => self.get_stored(namespace, name).await,
         }
     }
 
@@ -249,7 +262,7 @@ impl Cache {
         snapshot.between(from, to).map(|it| it.body().len()).max().unwrap_or(0)
     }
 
-    /// Returns whether the cache has been filled.
+    /// Returns whether the cache has been filled, and is not being reloaded.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.shared.with_state(|state| state.ready)

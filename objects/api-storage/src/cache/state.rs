@@ -44,6 +44,7 @@ pub(super) struct CacheState {
     /// A counter that is incremented on every reload. Watchers from an earlier generation have
     /// missed changes.
     pub(super) generation: u64,
+    /// Whether the cache has been filled, and is not being reloaded.
     pub(super) ready: bool,
     pub(super) closed: bool,
     pub(super) synced: Revision,
@@ -131,6 +132,18 @@ impl SharedCache {
         self.sleepers.lock().wake_all();
         drop(state);
         self.notify_readers(revision);
+    }
+
+    /// Stops serving reads until the next [`Self::fill`], because the cache has missed changes.
+    pub(super) fn begin_reload(&self) {
+        self.state.write().ready = false;
+    }
+
+    /// Ends all watches with 410 ahead of the next [`Self::fill`].
+    pub(super) fn expire_watchers(&self) {
+        self.state.write().generation += 1;
+        self.sleepers.lock().wake_all();
+        self.changes.send_modify(|count| *count += 1);
     }
 
     /// Publishes a batch of changes and wakes the readers.

@@ -163,7 +163,7 @@ pub(super) async fn open(
             watcher.initial = Some(Initial { snapshot, at, to, bookmark });
         }
         Ok(WatchOrigin::AfterRevision) => {}
-        Err(error @ CacheError::Incomplete) => return Err(error),
+        Err(error @ (CacheError::NotReady | CacheError::Incomplete)) => return Err(error),
         Err(error) => watcher.fail(error),
     }
     Ok(watcher)
@@ -251,6 +251,9 @@ impl Watcher {
         requested: Revision,
         initial: Option<bool>,
     ) -> Result<WatchOrigin, CacheError> {
+        if !state.ready {
+            return Err(CacheError::NotReady);
+        }
         if self.audience == Audience::Client && state.blocking().any(|it| self.covers(it)) {
             return Err(CacheError::Incomplete);
         }

@@ -38,6 +38,8 @@ pub struct Breakable {
     cut: watch::Sender<u64>,
     /// While set, no watch can be opened.
     reject: watch::Sender<bool>,
+    /// The key prefixes that cannot be listed.
+    unlistable: Mutex<&'static [&'static str]>,
     /// While set, open watches deliver nothing.
     hold: watch::Sender<bool>,
     /// While set, new watches do not report their progress.
@@ -55,6 +57,7 @@ impl Breakable {
             memory: MemoryStorage::new(),
             cut: watch::Sender::new(0),
             reject: watch::Sender::new(false),
+            unlistable: Mutex::default(),
             hold: watch::Sender::new(false),
             silent: AtomicBool::new(false),
             lose: Mutex::new(None),
@@ -70,6 +73,16 @@ impl Breakable {
     /// Sets whether new watches are rejected.
     pub fn reject_watches(&self, reject: bool) {
         self.reject.send_replace(reject);
+    }
+
+    /// Sets the key prefixes that cannot be listed.
+    pub fn reject_lists(&self, prefixes: &'static [&'static str]) {
+        *self.unlistable.lock() = prefixes;
+    }
+
+    /// Returns the same data without any fault, as another server sees it.
+    pub fn without_faults(&self) -> Arc<MemoryStorage> {
+        Arc::new(self.memory.clone())
     }
 
     /// Sets whether open watches hold back their events.
@@ -142,6 +155,9 @@ impl Storage for Breakable {
     }
 
     async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError> {
+        if self.unlistable.lock().contains(&page.prefix) {
+            return Err(StorageError::unavailable("refused on purpose"));
+        }
         self.memory.page(page).await
     }
 

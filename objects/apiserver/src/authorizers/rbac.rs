@@ -1,6 +1,7 @@
 //! The RBAC authorizer, which watches the caches of roles and bindings.
 //!
-//! Invariant: the previous rules stay in force while a cache reloads.
+//! Invariant: the previous rules stay in force during a quick reload of a cache. A cache that
+//! cannot be reloaded grants nothing.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ use tokio::sync::watch;
 #[derive(Debug)]
 pub(crate) struct Rbac {
     grants: RwLock<Grants>,
-    /// The RBAC kinds whose initial list has been loaded.
+    /// The RBAC kinds that are loaded.
     filled: watch::Sender<Vec<RbacPart>>,
 }
 
@@ -41,9 +42,9 @@ impl Rbac {
 
     async fn follow_part(&self, part: RbacPart, cache: &Cache) {
         let take = |followed| {
-            let mut grants = self.grants.write();
             match followed {
                 FollowEvent::All(objects) => {
+                    let mut grants = self.grants.write();
                     grants.clear(part);
                     objects.iter().for_each(|object| grants.put_cached(part, object));
                     drop(grants);
@@ -53,8 +54,15 @@ impl Rbac {
                         }
                     });
                 }
-                FollowEvent::Put(object) => grants.put_cached(part, &object),
-                FollowEvent::Gone(object) => grants.remove(part, object.relative_key()),
+                FollowEvent::Put(object) => self.grants.write().put_cached(part, &object),
+                FollowEvent::Gone(object) => {
+                    self.grants.write().remove(part, object.relative_key())
+                }
+                FollowEvent::Stale => {
+                    // Order: a request that misses its grant must wait, and not be forbidden.
+                    self.filled.send_modify(|filled| filled.retain(|it| *it != part));
+                    self.grants.write().clear(part);
+                }
             }
         };
         cache.follow(take).await;

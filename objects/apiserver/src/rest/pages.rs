@@ -85,6 +85,7 @@ impl Diagnostics for ApiState {
         families.extend(self.seats.fairness().iter().flat_map(|fairness| fairness.metrics()));
         families.extend(self.audit.iter().flat_map(|log| log.metrics()));
         families.extend(self.registry.plugin_metrics());
+        families.extend(self.registry.cache_metrics());
         families.extend(self.health.metrics());
         families
     }

@@ -64,6 +64,10 @@ async fn evaluate(
     namespace: &str,
     mut review: Value,
 ) -> Result<Value, Status> {
+    // Clients cache a denial, so it must not rest on rules that are not loaded.
+    if plural != "selfsubjectreviews" {
+        authorizers.ready().await?;
+    }
     review["status"] = match plural {
         "selfsubjectreviews" => {
             let now = values::time::text(jiff::Timestamp::now());

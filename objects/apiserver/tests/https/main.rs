@@ -6,6 +6,7 @@ mod kinds;
 mod lifetime;
 mod lists;
 mod queries;
+mod reloads;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -62,6 +63,13 @@ impl TestServer {
     }
 
     async fn with_storage(storage: Arc<impl Storage>, change: impl FnOnce(&mut Options)) -> Self {
+        let started = Self::start(storage, change).await;
+        tokio::time::timeout(TIMEOUT, started.server.ready()).await.expect("it gets ready");
+        started
+    }
+
+    /// Starts a server, and does not wait until it is ready.
+    async fn start(storage: Arc<impl Storage>, change: impl FnOnce(&mut Options)) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let tokens = folder.path().join("tokens");
         std::fs::write(&tokens, "secret,joe,1\n").expect("written");
@@ -69,7 +77,6 @@ impl TestServer {
         options.token_file = Some(tokens);
         change(&mut options);
         let server = serve(options, storage).await.expect("it starts");
-        tokio::time::timeout(TIMEOUT, server.ready()).await.expect("it gets ready");
         TestServer { server, _folder: folder }
     }
 
@@ -113,6 +120,21 @@ impl TestServer {
 
     async fn get(&self, path: &str) -> WholeResponse {
         self.request("GET", path, &[], "").await
+    }
+
+    async fn post(&self, path: &str, object: &Value) -> WholeResponse {
+        self.request("POST", path, &[JSON], object.to_string()).await
+    }
+
+    /// Repeats a GET until its response satisfies the condition.
+    async fn get_until(&self, path: &str, condition: impl Fn(&WholeResponse) -> bool) {
+        let mut pulse = tokio::time::interval(Duration::from_millis(50));
+        let wait = async {
+            while !condition(&self.get(path).await) {
+                pulse.tick().await;
+            }
+        };
+        tokio::time::timeout(3 * TIMEOUT, wait).await.unwrap_or_else(|_| panic!("{path} stays"));
     }
 
     async fn request_as(

@@ -52,6 +52,21 @@ impl<'a> ClusterView<'a> {
         self.cache(&resource).peek(resource.namespaced().then_some(namespace), name)
     }
 
+    /// Like [`Self::peek`], for a plugin that acts on an object's absence.
+    ///
+    /// *Errors*: the cache is not filled, or the object is unreadable.
+    pub fn try_peek(
+        self,
+        id: ResourceId<'_>,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<Object>>, Status> {
+        let Some(resource) = self.resource(id) else { return Ok(None) };
+        let found =
+            self.cache(&resource).try_peek(resource.namespaced().then_some(namespace), name);
+        found.map_err(|error| errors::from_cache_error(&resource, "get", error))
+    }
+
     /// Returns an object from the cache, or from the store if the cache does not have it.
     pub async fn get(
         self,

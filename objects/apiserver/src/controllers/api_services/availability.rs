@@ -22,6 +22,8 @@ use crate::aggregation::priorities::REGISTRATION_GROUP;
 use crate::aggregation::{Aggregator, Extension, ExtensionFindings, ExtensionServer};
 
 pub(super) const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+/// The reason of the condition if the Service cannot be read.
+const SERVICE_UNKNOWN: &str = "ServiceAccessError";
 /// The interval between checks of a healthy extension server.
 const INTERVAL: Duration = Duration::from_secs(30);
 /// The first and the longest delay before a failed check is retried. The delay doubles after each
@@ -95,7 +97,11 @@ async fn write_condition(
     let name = format!("{}.{}", server.version, server.group);
     let Ok(Some(object)) = objects.cache().get(None, &name, None).await else { return false };
     let Ok(object) = serde_json::from_slice(&object.json()) else { return false };
-    let status = if problem.is_some() { "False" } else { "True" };
+    let status = match problem {
+        None => "True",
+        Some((SERVICE_UNKNOWN, _)) => "Unknown",
+        Some(_) => "False",
+    };
     let (reason, message) = problem.unwrap_or(("Passed", "all checks passed".to_owned()));
     let condition =
         json!({"type": "Available", "status": status, "reason": reason, "message": message});
@@ -114,6 +120,12 @@ async fn check_availability(
     let ServicePort { namespace, name, port } = server.relay.service();
     let quoted_namespace = quoted(namespace);
     let found = registry.get_referenced(("", "v1", "services"), namespace, name).await;
+    if let Err(status) = &found {
+        let cause = &status.message;
+        let message =
+            format!("service/{name} in {quoted_namespace} cannot be checked due to: {cause}");
+        return Some((SERVICE_UNKNOWN, message));
+    }
     let Ok(Some(service)) = found else {
         return Some((
             "ServiceNotFound",

@@ -78,6 +78,8 @@ impl CheckTasks {
         match change {
             FollowEvent::Put(object) => self.put(&object),
             FollowEvent::Gone(object) => self.remove(object.name()),
+            // The known extension servers stay reachable.
+            FollowEvent::Stale => {}
             FollowEvent::All(objects) => {
                 let mut gone: Vec<String> = self.by_name.lock().keys().cloned().collect();
                 gone.retain(|name| objects.iter().all(|object| object.name() != name));
@@ -145,6 +147,7 @@ impl CheckTasks {
     fn wake(&self, change: &FollowEvent, service_of: fn(&Object) -> &str) {
         let is_affected = |task: &&CheckTask| match change {
             FollowEvent::All(_) => true,
+            FollowEvent::Stale => false,
             FollowEvent::Put(object) | FollowEvent::Gone(object) => {
                 object.namespace() == Some(text(&task.spec, "service.namespace"))
                     && service_of(object) == text(&task.spec, "service.name")

@@ -159,6 +159,8 @@ impl DefinitionController {
                 }
                 FollowEvent::Put(object) => changed.extend([keyed_by_name(object)]),
                 FollowEvent::Gone(object) => changed.extend([(object.name().to_owned(), None)]),
+                // The known custom resources stay served.
+                FollowEvent::Stale => {}
             }
         }
         let mut exchange = CatalogueChange::default();

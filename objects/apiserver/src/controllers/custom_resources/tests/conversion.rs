@@ -140,7 +140,22 @@ async fn version_cache_recovers_when_the_unconvertible_object_is_fixed() {
     server.merge(&format!("{V1} a"), json!({"size": 2})).await.expect("needs no conversion");
     let event = tokio::time::timeout(TIMEOUT, watcher.next()).await.expect("it is not stuck");
     assert!(matches!(event, None | Some(WatchEvent::Error(_))), "a watch ends at a gap");
+    while cache.ready().await.is_err() {}
     assert!(cache.peek(Some("default"), "a").expect("cached").json().ends_with(b"\"count\":2}"));
+}
+
+#[tokio::test]
+async fn version_cache_serves_no_old_state_while_an_object_cannot_be_converted() {
+    let (server, _webhook) = with_webhook().await;
+    let (target, context) = (server.target(V2), system_context());
+    while server.registry.cache(&target.resource).ready().await.is_err() {}
+    let cached = ListOptions { resource_version: "0".to_owned(), ..ListOptions::default() };
+    let mut watcher = server.registry.watch(&context, &target, &cached).await.expect("open");
+    server.create(V1, json!({"metadata": {"name": "a"}, "size": RENAMED})).await.expect("valid");
+    let event = tokio::time::timeout(TIMEOUT, watcher.next()).await.expect("the watch ends");
+    assert!(matches!(event, Some(WatchEvent::Error(_))), "{event:?}");
+    let listed = server.registry.list(&context, &target, &cached).await;
+    assert_eq!(listed.expect_err("the cache has missed a change").code, 429);
 }
 
 #[tokio::test]

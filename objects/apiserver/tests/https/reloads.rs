@@ -1,0 +1,80 @@
+//! A cache that has missed changes and cannot be reloaded does not pass for current.
+
+use api_storage::storage::testing::Breakable;
+use apiserver::serve::AuthorizationMode;
+use serde_json::json;
+
+use super::*;
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+/// Hides a change from the watches on `storage`, and then fails the reload of these prefixes.
+async fn miss_change(
+    storage: &Breakable,
+    prefixes: &'static [&'static str],
+    change: impl Future<Output = WholeResponse>,
+) {
+    storage.reject_watches(true);
+    storage.reject_lists(prefixes);
+    storage.cut();
+    let changed = change.await;
+    assert!(changed.code < 300, "{}", changed.message());
+    storage.create("/later", Bytes::new(), None).await.expect("written");
+    storage.compact(storage.current_revision().await.expect("read")).await.expect("compacted");
+    storage.reject_watches(false);
+}
+
+#[tokio::test]
+async fn a_cache_that_cannot_reload_fails_only_its_own_resource() {
+    let storage = Breakable::new();
+    let server = TestServer::with_storage(Arc::clone(&storage), |_| {}).await;
+    let other = TestServer::with_storage(storage.without_faults(), |_| {}).await;
+    server.post(MAPS, &json!({"metadata": {"name": "a"}})).await;
+    let (list, one) = (format!("{MAPS}?resourceVersion=0"), format!("{MAPS}/a?resourceVersion=0"));
+    server.get_until(&one, |it| it.code == 200).await;
+    miss_change(&storage, &["/configmaps/"], other.request("DELETE", &one, &[], "")).await;
+    server.get_until(&list, |it| it.code == 429).await;
+    assert_eq!(server.get(&one).await.code, 404);
+    for path in ["/readyz", "/api/v1/secrets?resourceVersion=0"] {
+        assert_eq!(server.get(path).await.code, 200, "{path}");
+    }
+    let metrics = String::from_utf8_lossy(&server.get("/metrics").await.body).into_owned();
+    let mut ready = metrics.lines().filter(|it| it.starts_with("engram_apiserver_cache_ready"));
+    assert!(ready.any(|it| it.contains("configmaps") && it.ends_with(" 0")), "{metrics}");
+    storage.reject_lists(&[]);
+    server.get_until(&list, |it| it.json()["items"] == json!([])).await;
+}
+
+#[tokio::test]
+async fn admission_rejects_writes_while_its_webhooks_cannot_be_reloaded() {
+    let storage = Breakable::new();
+    let server = TestServer::with_storage(Arc::clone(&storage), |_| {}).await;
+    let hooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+    let object = json!({"metadata": {"generateName": "a"}});
+    server.post(hooks, &object).await;
+    server.get(hooks).await;
+    assert_eq!(server.post(MAPS, &object).await.code, 201);
+    miss_change(&storage, &["/validatingwebhookconfigurations/"], server.post(hooks, &object))
+        .await;
+    server.get_until(&format!("{hooks}?resourceVersion=0"), |it| it.code == 429).await;
+    assert_eq!(server.post(MAPS, &object).await.code, 429);
+}
+
+#[tokio::test]
+async fn a_deleted_binding_grants_nothing_on_a_server_that_cannot_reload_bindings() {
+    let storage = Breakable::new();
+    let other = TestServer::with_storage(storage.without_faults(), |_| {}).await;
+    let by_roles = |it: &mut Options| it.authorization = vec![AuthorizationMode::Rbac];
+    let server = TestServer::with_storage(Arc::clone(&storage), by_roles).await;
+    let bindings = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/rolebindings";
+    let binding = json!({"metadata": {"name": "a"}, "subjects": [{"kind": "User", "name": "joe"}],
+        "roleRef": {"kind": "ClusterRole", "name": "cluster-admin"}});
+    assert_eq!(other.post(bindings, &binding).await.code, 201);
+    server.get_until(MAPS, |it| it.code == 200).await;
+    let path = format!("{bindings}/a");
+    miss_change(&storage, &["/rolebindings/"], other.request("DELETE", &path, &[], "")).await;
+    server.get_until(MAPS, |it| it.code == 503).await;
+    assert_eq!(server.get("/readyz").await.code, 200);
+    storage.reject_lists(&[]);
+    server.get_until(MAPS, |it| it.code == 403).await;
+}
