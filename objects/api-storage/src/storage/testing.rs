@@ -38,7 +38,7 @@ pub struct Breakable {
     cut: watch::Sender<u64>,
     /// While set, no watch can be opened.
     reject: watch::Sender<bool>,
-    /// The key prefixes that cannot be listed.
+    /// The key prefixes whose newest state cannot be listed.
     unlistable: Mutex<&'static [&'static str]>,
     /// While set, open watches deliver nothing.
     hold: watch::Sender<bool>,
@@ -75,7 +75,7 @@ impl Breakable {
         self.reject.send_replace(reject);
     }
 
-    /// Sets the key prefixes that cannot be listed.
+    /// Sets the key prefixes whose newest state cannot be listed.
     pub fn reject_lists(&self, prefixes: &'static [&'static str]) {
         *self.unlistable.lock() = prefixes;
     }
@@ -155,7 +155,7 @@ impl Storage for Breakable {
     }
 
     async fn page(&self, page: PageRequest<'_>) -> Result<PageResponse, StorageError> {
-        if self.unlistable.lock().contains(&page.prefix) {
+        if page.revision == Revision::NONE && self.unlistable.lock().contains(&page.prefix) {
             return Err(StorageError::unavailable("refused on purpose"));
         }
         self.memory.page(page).await

@@ -49,10 +49,12 @@ struct ServedVersion {
 
 impl Discovery {
     /// Builds discovery from resources and extension servers, ordered by priority. The first
-    /// version of a group is its preferred version.
+    /// version of a group is its preferred version. The `unreadable` groups and versions are listed
+    /// as stale, so that clients know the list to be incomplete.
     pub(crate) fn new<'a>(
         served: impl Iterator<Item = &'a Arc<ResourceFacts>>,
         extensions: &Extensions,
+        unreadable: &[(String, String)],
     ) -> Self {
         let mut groups = HashMap::new();
         for resource in served {
@@ -63,6 +65,9 @@ impl Discovery {
         for extension in extensions.values() {
             let (group, version) = (&extension.server.group, &extension.server.version);
             version_in(&mut groups, group, version).extension = Some(extension.clone());
+        }
+        for (group, version) in unreadable {
+            version_in(&mut groups, group, version);
         }
         let mut groups: Vec<Group> = groups.into_iter().map(Group::new).collect();
         groups.sort_by_cached_key(|group| (Reverse(group.priority()), group.name.clone()));
@@ -112,7 +117,8 @@ impl Discovery {
     /// Returns the `APIResourceList` document for `/api/<version>` or `/apis/<group>/<version>`.
     pub(crate) fn resource_list(&self, group: &str, version: &str) -> Option<Value> {
         let group = self.group(group)?;
-        let version = group.versions.iter().find(|one| one.name == version)?;
+        let version =
+            group.versions.iter().find(|one| one.name == version && !one.resources.is_empty())?;
         let mut entries: Vec<(&Name, Value)> = Vec::new();
         for facts in &version.resources {
             entries.push((&facts.plural, resource(facts)));
@@ -279,6 +285,9 @@ fn aggregated_group(group: &Group) -> Value {
                 entry["resources"] = resources.clone();
             }
             return entry;
+        }
+        if version.resources.is_empty() {
+            return json!({"version": version.name, "freshness": "Stale"});
         }
         let resources: Vec<Value> =
             version.resources.iter().map(|facts| aggregated_resource(facts)).collect();

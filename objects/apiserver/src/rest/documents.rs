@@ -14,6 +14,7 @@ use schema::openapi::{DescribedResource, OpenApi, v2_in_protobuf};
 use tokio::sync::Mutex;
 
 use super::discovery::Discovery;
+use super::known_apis;
 use super::runtime_config::RuntimeConfig;
 use crate::aggregation::{Aggregator, Extensions, open_api};
 
@@ -31,6 +32,8 @@ pub(crate) struct Documents {
 pub(crate) struct DocumentSnapshot {
     catalogue: Arc<Catalogue>,
     extensions: Arc<Extensions>,
+    /// The groups and versions whose CRD or APIService is unreadable.
+    unreadable: Vec<(String, String)>,
     apis: Arc<RuntimeConfig>,
     /// The OpenAPI v2 document in JSON and in protobuf, and its hash, if extension servers add to
     /// it.
@@ -45,6 +48,7 @@ impl DocumentSnapshot {
     fn new(
         catalogue: Arc<Catalogue>,
         extensions: Arc<Extensions>,
+        unreadable: Vec<(String, String)>,
         apis: Arc<RuntimeConfig>,
         before: Option<&Self>,
     ) -> Self {
@@ -53,6 +57,7 @@ impl DocumentSnapshot {
         Self {
             catalogue,
             extensions,
+            unreadable,
             apis,
             merged_v2: OnceLock::new(),
             discovery,
@@ -68,7 +73,7 @@ impl DocumentSnapshot {
     /// Returns the discovery documents, building them on first use.
     pub(crate) fn discovery(&self) -> &Discovery {
         let facts = || self.resources().into_iter().map(|resource| &resource.facts);
-        self.discovery.get_or_init(|| Discovery::new(facts(), &self.extensions))
+        self.discovery.get_or_init(|| Discovery::new(facts(), &self.extensions, &self.unreadable))
     }
 
     /// Returns the OpenAPI documents, building them on first use.
@@ -117,8 +122,13 @@ impl Documents {
         aggregator: Arc<Aggregator>,
         apis: Arc<RuntimeConfig>,
     ) -> Self {
-        let first =
-            DocumentSnapshot::new(registry.catalogue(), aggregator.extensions(), apis, None);
+        let first = DocumentSnapshot::new(
+            registry.catalogue(),
+            aggregator.extensions(),
+            Vec::new(),
+            apis,
+            None,
+        );
         Self { last: ArcSwap::from_pointee(first), aggregator, v2_turn: Arc::default() }
     }
 
@@ -142,13 +152,17 @@ impl Documents {
     pub(crate) fn current(&self, registry: &Registry) -> Arc<DocumentSnapshot> {
         let (known, catalogue) = (self.last.load_full(), registry.catalogue());
         let extensions = self.aggregator.extensions();
-        if Arc::ptr_eq(&known.catalogue, &catalogue) && Arc::ptr_eq(&known.extensions, &extensions)
+        let unreadable = known_apis::find_unreadable(registry);
+        if known.unreadable == unreadable
+            && Arc::ptr_eq(&known.catalogue, &catalogue)
+            && Arc::ptr_eq(&known.extensions, &extensions)
         {
             return known;
         }
         let new = Arc::new(DocumentSnapshot::new(
             catalogue,
             extensions,
+            unreadable,
             Arc::clone(&known.apis),
             Some(&known),
         ));

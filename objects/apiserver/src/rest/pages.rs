@@ -12,6 +12,7 @@ use serde_json::json;
 use super::diagnostics::{self, CheckResult, Diagnostics};
 use super::discovery::{Discovery, TaggedDocument};
 use super::documents::DocumentSnapshot;
+use super::known_apis;
 use super::negotiate::{Offer, ResponseShape};
 use super::request_info::RequestInfo;
 use super::response::{self, HttpResponse};
@@ -23,6 +24,25 @@ pub const KUBERNETES_VERSION: &str = "v1.37.0";
 /// Handles a request for a non-resource path. *Errors*: the request is rejected. An unknown path is
 /// not an error, but a plain 404 response.
 pub(crate) async fn handle(
+    state: &ApiState,
+    info: &RequestInfo,
+    segments: &[&str],
+) -> Result<HttpResponse, Status> {
+    // The view of a past time is loaded completely before its first request.
+    if info.past.is_some() && state.past.is_none() {
+        return route(state, info, segments).await;
+    }
+    if matches!(segments, [""] | ["api" | "apis" | "openapi", ..]) {
+        known_apis::require_loaded(state)?;
+    }
+    let outcome = route(state, info, segments).await;
+    if outcome.as_ref().map_or_else(|status| status.code, |it| it.status().as_u16()) == 404 {
+        Box::pin(known_apis::confirm_no_page(state, segments)).await?;
+    }
+    outcome
+}
+
+async fn route(
     state: &ApiState,
     info: &RequestInfo,
     segments: &[&str],

@@ -18,7 +18,7 @@ use super::resource_request::{ResourceRequest, context};
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
 use super::warnings::warn_of_version;
-use super::{component_statuses, reviews, watches};
+use super::{component_statuses, known_apis, reviews, watches};
 
 /// Handles a request for a resource.
 pub(crate) async fn handle(
@@ -28,6 +28,9 @@ pub(crate) async fn handle(
     body: RequestBody<'_>,
 ) -> Result<HttpResponse, Status> {
     let Some(facts) = info.attributes.facts.as_deref() else {
+        if info.past.is_none() {
+            Box::pin(known_apis::confirm_no_resource(state, info, path)).await?;
+        }
         return no_such_resource(state, path);
     };
     let verb = info.attributes.verb.ok_or_else(Status::method_not_allowed)?;

@@ -27,7 +27,8 @@ async fn run_compactor(registry: &Registry, store: &Arc<dyn Storage>, interval: 
     let compactor = Compactor::start(Arc::clone(store), interval);
     let mut compacted = compactor.compacted();
     while compacted.changed().await.is_ok() {
-        registry.record_compaction(store, *compacted.borrow_and_update());
+        let revision = *compacted.borrow_and_update();
+        registry.record_compaction(store, revision);
     }
 }
 
@@ -40,11 +41,17 @@ pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
     let (ready, served) = tokio::sync::oneshot::channel();
     let definitions = custom_resources::run_controller(Arc::clone(&registry), ready);
     let caches = async {
-        registry.ready().await;
-        steps.built_in_caches.done();
+        let built_in = async {
+            registry.ready().await;
+            steps.built_in_caches.done();
+        };
         // Order: custom resources and extension APIs are served before the server reports that it
-        // is ready.
-        tokio::join!(complete(&steps.definitions, served), complete(&steps.extensions, routed));
+        // is ready. Discovery depends on those two steps, so they wait for no other cache.
+        tokio::join!(
+            built_in,
+            complete(&steps.definitions, served),
+            complete(&steps.extensions, routed)
+        );
         steps.caches.done();
     };
     let registration = async {

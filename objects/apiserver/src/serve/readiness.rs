@@ -8,7 +8,9 @@ use std::sync::Arc;
 use api_storage::encryption::EncryptedStorage;
 
 use super::authorization::AuthorizationMode;
-use crate::rest::{Health, HealthCheck, LogCheck, Ping, StartupStep};
+use crate::rest::{
+    DEFINITIONS_CHECK, EXTENSIONS_CHECK, Health, HealthCheck, LogCheck, Ping, StartupStep,
+};
 
 /// The checks that pass once the caches of the built-in resources are filled.
 const BUILT_IN_CACHES: &[&str] = &[
@@ -18,13 +20,13 @@ const BUILT_IN_CACHES: &[&str] = &[
 ];
 /// The checks that pass once the existing custom resources are served.
 const DEFINITIONS: &[&str] = &[
-    "poststarthook/crd-informer-synced",
+    DEFINITIONS_CHECK,
     "poststarthook/start-apiextensions-informers",
     "poststarthook/start-apiextensions-controllers",
 ];
 /// The checks that pass once the existing extension servers are routed and monitored.
 const EXTENSIONS: &[&str] = &[
-    "poststarthook/apiservice-registration-controller",
+    EXTENSIONS_CHECK,
     "poststarthook/start-kube-aggregator-informers",
     "poststarthook/apiservice-status-remote-available-controller",
     "poststarthook/apiservice-discovery-controller",

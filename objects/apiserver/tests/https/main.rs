@@ -3,6 +3,7 @@
 mod bursts;
 mod faults;
 mod kinds;
+mod known_apis;
 mod lifetime;
 mod lists;
 mod queries;

@@ -1,0 +1,93 @@
+//! A server that has not loaded an API does not claim that the API or its objects do not exist.
+
+use api_storage::storage::testing::Breakable;
+use serde_json::json;
+
+use super::*;
+
+const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const TABS: &str = "/apis/example.com/v1/tabs";
+const TAB: &str = "/apis/example.com/v1/tabs/a";
+const EXTENDED: &str = "/apis/extension.example/v1/things/a";
+
+/// Creates a CRD with one object, and an APIService whose Service does not exist.
+async fn define_apis(server: &TestServer) {
+    let version = json!({"name": "v1", "served": true, "storage": true,
+        "schema": {"openAPIV3Schema": {"type": "object"}}});
+    let definition = json!({"metadata": {"name": "tabs.example.com"}, "spec": {
+        "group": "example.com", "scope": "Cluster", "versions": [version],
+        "names": {"plural": "tabs", "kind": "Tab"}}});
+    assert_eq!(server.post(DEFINITIONS, &definition).await.code, 201);
+    server.get_until(TABS, |it| it.code == 200).await;
+    let tab = json!({"apiVersion": "example.com/v1", "kind": "Tab", "metadata": {"name": "a"}});
+    assert_eq!(server.post(TABS, &tab).await.code, 201);
+    let service = json!({"metadata": {"name": "v1.extension.example"}, "spec": {
+        "group": "extension.example", "version": "v1", "groupPriorityMinimum": 1,
+        "versionPriority": 1, "service": {"namespace": "default", "name": "absent"}}});
+    let services = "/apis/apiregistration.k8s.io/v1/apiservices";
+    assert_eq!(server.post(services, &service).await.code, 201);
+}
+
+async fn assert_code(server: &TestServer, code: u16, paths: &[&str]) {
+    for path in paths {
+        assert_eq!(server.get(path).await.code, code, "{path}");
+    }
+}
+
+async fn assert_stale(server: &TestServer, group: &str) {
+    let form = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+    let all = server.request("GET", "/apis", &[("accept", form)], "").await.json();
+    let mut groups = all["items"].as_array().expect("groups").iter();
+    let group = groups.find(|it| it["metadata"]["name"] == group).expect("it is listed");
+    assert_eq!(group["versions"][0]["freshness"], "Stale");
+}
+
+#[tokio::test]
+async fn discovery_and_unknown_paths_return_503_until_definitions_and_api_services_are_loaded() {
+    let storage = Breakable::new();
+    define_apis(&TestServer::with_storage(storage.without_faults(), |_| {}).await).await;
+    for (prefix, path) in [
+        (&["/apiextensions.k8s.io/customresourcedefinitions/"], TAB),
+        (&["/apiregistration.k8s.io/apiservices/"], EXTENDED),
+    ] {
+        storage.reject_lists(prefix);
+        let server = TestServer::start(Arc::clone(&storage), |_| {}).await;
+        assert_code(&server, 200, &["/version", "/metrics", "/api/v1/namespaces/default"]).await;
+        assert_code(&server, 503, &[path, "/", "/api", "/apis", "/apis/apps/v1", "/nope"]).await;
+        assert_code(&server, 503, &["/openapi/v2", "/openapi/v3", "/api/v1/nope"]).await;
+        assert_eq!(server.get(path).await.header("retry-after"), "1");
+        storage.reject_lists(&[]);
+        server.get_until("/apis", |it| it.code == 200).await;
+        assert_code(&server, 200, &[TAB]).await;
+        assert_code(&server, 503, &[EXTENDED, "/apis/extension.example/v1"]).await;
+        assert_stale(&server, "extension.example").await;
+    }
+}
+
+#[tokio::test]
+async fn a_lagging_server_returns_503_for_an_api_that_another_server_serves() {
+    let storage = Breakable::new();
+    let other = TestServer::with_storage(storage.without_faults(), |_| {}).await;
+    let server = TestServer::with_storage(Arc::clone(&storage), |_| {}).await;
+    storage.hold(true);
+    define_apis(&other).await;
+    assert_code(&server, 503, &[TAB, TABS, "/apis/example.com", "/apis/example.com/v1"]).await;
+    assert_code(&server, 503, &[EXTENDED, "/apis/extension.example/v1"]).await;
+    let status = &format!("{TAB}/status");
+    assert_code(&server, 404, &[status, "/apis/example.com/v2/tabs", "/apis/example.com/v2"]).await;
+    storage.hold(false);
+    server.get_until(TAB, |it| it.code == 200).await;
+    assert_code(&server, 404, &[status, "/apis/example.com/v1/namespaces/default/tabs"]).await;
+}
+
+#[tokio::test]
+async fn the_api_of_an_unreadable_definition_is_unavailable_until_the_definition_is_deleted() {
+    let storage = Arc::new(MemoryStorage::new());
+    let key = "/apiextensions.k8s.io/customresourcedefinitions/tabs.example.com";
+    storage.create(key, "garbage".into(), None).await.expect("written");
+    let server = TestServer::with_storage(storage, |_| {}).await;
+    assert_code(&server, 503, &[TAB, "/apis/example.com/v1", "/apis/example.com/unknown"]).await;
+    assert_stale(&server, "example.com").await;
+    server.request("DELETE", &format!("{DEFINITIONS}/tabs.example.com"), &[], "").await;
+    assert_code(&server, 404, &[TAB, "/apis/example.com/v1", "/apis/example.com"]).await;
+}
