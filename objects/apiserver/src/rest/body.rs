@@ -30,6 +30,10 @@ pub(crate) enum Media {
 const ACCEPTED: [&str; 3] =
     ["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
 
+/// The only body that may have another version than its path. It has the fields of `policy/v1`.
+/// *Source*: `EvictionREST` is the only `GroupVersionAcceptor` in Kubernetes.
+const OLD_EVICTION: (&str, &str, &str) = ("policy", "v1beta1", "Eviction");
+
 impl Media {
     /// Reads the `Content-Type`; JSON if it is missing. *Errors*: an unsupported media type.
     pub(crate) fn of(content_type: Option<&str>) -> Result<Self, Status> {
@@ -218,7 +222,8 @@ fn check_kind(
 ) -> Result<(), Status> {
     let kind = if meta.kind.is_empty() { wanted.kind } else { &meta.kind };
     let (group, version) = match meta.api_version.split('/').collect::<Vec<_>>()[..] {
-        [""] => (wanted.group, wanted.version),
+        [""] | ["", ""] => (wanted.group, wanted.version),
+        [group, ""] if group == wanted.group => (group, wanted.version),
         [version] => ("", version),
         [group, version] => (group, version),
         _ => {
@@ -226,7 +231,8 @@ fn check_kind(
             return Err(unrecognized(format!("unexpected GroupVersion string: {text}")));
         }
     };
-    if (group, version, kind) == (wanted.group, wanted.version, wanted.kind) {
+    let is_accepted = version == wanted.version || (group, version, kind) == OLD_EVICTION;
+    if (group, kind) == (wanted.group, wanted.kind) && is_accepted {
         return Ok(());
     }
     if schema.kind(group, version, kind).is_none() {

@@ -1,5 +1,6 @@
 //! Tests the HTTPS API with misbehaving clients, against a complete server with in-memory storage.
 
+mod body_versions;
 mod bursts;
 mod faults;
 mod kinds;
