@@ -130,7 +130,7 @@ impl NodeGroups {
             !state.backoff_until.contains_key(&pod.metadata.uid) && would_fit(&blank, pod)
         });
 
-        let copies = self.nodes.controlled_by(&template.uid().unwrap_or_default());
+        let copies = self.nodes.controlled_by(&template.metadata);
         let idle_before = std::mem::take(&mut state.idle);
         let mut capacities = Vec::new();
         for copy in &copies {

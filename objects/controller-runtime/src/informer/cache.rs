@@ -62,7 +62,8 @@ type ChangeHandler = Box<dyn Fn(&Change<dyn AnyObject>) + Send + Sync>;
 /// A key in the cache's index.
 #[derive(PartialEq, Eq, Hash)]
 pub(super) enum IndexTerm {
-    /// Indexes objects by the UID of their controlling owner.
+    /// Indexes objects by their namespace and the UID of their controlling owner. Anyone can copy
+    /// an owner reference into another namespace, where it does not name that owner.
     Controller(String),
     /// Indexes objects without a controlling owner under each of their [`label_terms`].
     Orphan(String),
@@ -70,6 +71,16 @@ pub(super) enum IndexTerm {
     /// requires.
     Selector(String),
     Custom(String),
+}
+
+impl IndexTerm {
+    fn controller(namespace: Option<&str>, uid: &str) -> Self {
+        Self::Controller(format!("{}/{uid}", namespace.unwrap_or_default()))
+    }
+
+    pub(super) fn controlled_by(owner: &ObjectMeta) -> Self {
+        Self::controller(owner.namespace.as_deref(), owner.uid.as_deref().unwrap_or_default())
+    }
 }
 
 /// The objects of one informer, without their type.
@@ -144,7 +155,7 @@ impl ObjectCache {
         let terms = label_terms(owner.namespace.as_deref().unwrap_or_default(), labels);
         let count = |term: &IndexTerm| contents.index.get(term).map(BTreeSet::len);
         let rarest = terms.map(IndexTerm::Orphan).min_by_key(count);
-        let own = owner.uid.clone().map(IndexTerm::Controller);
+        let own = [IndexTerm::controlled_by(owner)];
         own.iter().chain(&rarest).flat_map(|term| contents.find(term)).collect()
     }
 
@@ -277,7 +288,7 @@ fn terms_of(object: &SharedObject) -> Vec<IndexTerm> {
     let (meta, (custom, required)) = (object.metadata(), object.index_values());
     let namespace = meta.namespace.as_deref().unwrap_or_default();
     let mut terms = match controller_of(meta) {
-        Some(owner) => vec![IndexTerm::Controller(owner.uid.clone())],
+        Some(owner) => vec![IndexTerm::controller(Some(namespace), &owner.uid)],
         // Owners adopt only within their namespace.
         None if namespace.is_empty() => Vec::new(),
         None => label_terms(namespace, meta.labels.as_ref()).map(IndexTerm::Orphan).collect(),

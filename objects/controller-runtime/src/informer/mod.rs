@@ -143,9 +143,9 @@ impl<K: InformerKind> Informer<K> {
         all_typed(self.cache.in_namespace(namespace, usize::MAX))
     }
 
-    /// Returns all objects whose controlling owner (`controller: true`) has this UID.
-    pub fn controlled_by(&self, uid: &str) -> Vec<Arc<K>> {
-        all_typed(self.cache.find(&IndexTerm::Controller(uid.to_owned())))
+    /// Returns the objects in the owner's namespace that it controls (`controller: true`).
+    pub fn controlled_by(&self, owner: &ObjectMeta) -> Vec<Arc<K>> {
+        all_typed(self.cache.find(&IndexTerm::controlled_by(owner)))
     }
 
     /// Returns the objects that `owner` controls, followed by candidates for adoption. The
@@ -157,8 +157,8 @@ impl<K: InformerKind> Informer<K> {
 
     /// Checks that all objects of this controlling owner can be parsed, so that none wrongly
     /// appears to be missing.
-    pub fn check_controlled_by(&self, uid: &str) -> Result<(), Error> {
-        let objects = self.cache.find(&IndexTerm::Controller(uid.to_owned()));
+    pub fn check_controlled_by(&self, owner: &ObjectMeta) -> Result<(), Error> {
+        let objects = self.cache.find(&IndexTerm::controlled_by(owner));
         objects.iter().try_for_each(|object| try_typed::<K>(object).map(drop))
     }
 
@@ -350,8 +350,8 @@ mod tests {
         }
     }
 
-    fn owner() -> ObjectMeta {
-        config_map("owner", None).metadata
+    fn owner(uid: &str) -> ObjectMeta {
+        ObjectMeta { uid: Some(uid.into()), ..config_map("owner", None).metadata }
     }
 
     fn seen(informer: &Informer<ConfigMap>) -> Arc<Mutex<Vec<String>>> {
@@ -401,10 +401,10 @@ mod tests {
         for name in ["a", "b"] {
             assert!(informer.try_get(&ObjectKey::new("n", name)).is_err());
         }
-        assert!(informer.check_controlled_by("x").is_err());
+        assert!(informer.check_controlled_by(&owner("x")).is_err());
         informer.cache.apply(Update::Deleted(unreadable("a")));
         informer.apply(Update::Applied(config_map("b", Some("x"))));
-        assert!(informer.check_controlled_by("x").is_ok());
+        assert!(informer.check_controlled_by(&owner("x")).is_ok());
         assert_eq!(*log.lock(), ["added a", "updated a", "deleted a", "added b"]);
     }
 
@@ -428,8 +428,8 @@ mod tests {
         let names = |sets: Vec<Arc<ReplicaSet>>| {
             Vec::from_iter(sets.iter().map(|it| ObjectKey::of(&**it).name))
         };
-        assert_eq!(names(informer.claimable(&owner(), Some(&labels(7)))), ["7", "8"]);
-        assert!(informer.claimable(&owner(), Some(&labels(8))).is_empty());
+        assert_eq!(names(informer.claimable(&owner("z"), Some(&labels(7)))), ["7", "8"]);
+        assert!(informer.claimable(&owner("z"), Some(&labels(8))).is_empty());
         let pod = set("pod".into(), Some(labels(7))).metadata;
         assert_eq!(names(informer.may_select(&pod)), ["7", "8", "by-expression"]);
     }
@@ -438,15 +438,15 @@ mod tests {
     fn object_is_indexed_only_under_its_current_controller() {
         let informer = Informer::detached();
         informer.apply(Update::Applied(config_map("a", Some("x"))));
-        assert_eq!(informer.controlled_by("x").len(), 1);
+        assert_eq!(informer.controlled_by(&owner("x")).len(), 1);
         informer.apply(Update::Applied(config_map("a", Some("y"))));
-        assert_eq!(informer.controlled_by("x").len(), 0);
-        assert_eq!(informer.controlled_by("y").len(), 1);
-        assert_eq!(informer.claimable(&owner(), None).len(), 0);
+        assert_eq!(informer.controlled_by(&owner("x")).len(), 0);
+        assert_eq!(informer.controlled_by(&owner("y")).len(), 1);
+        assert_eq!(informer.claimable(&owner("z"), None).len(), 0);
         informer.apply(Update::Applied(config_map("a", None)));
-        assert_eq!(informer.claimable(&owner(), None).len(), 1);
+        assert_eq!(informer.claimable(&owner("z"), None).len(), 1);
         informer.apply(Update::Deleted(config_map("a", Some("y"))));
-        assert_eq!(informer.controlled_by("y").len(), 0);
+        assert_eq!(informer.controlled_by(&owner("y")).len(), 0);
         assert_eq!(informer.in_namespace("n").len(), 0);
     }
 }

@@ -10,10 +10,12 @@ pub fn controller_of(meta: &ObjectMeta) -> Option<&OwnerReference> {
     owners.iter().find(|owner| owner.controller == Some(true))
 }
 
-/// Returns whether `owner` is the object's controller.
+/// Returns whether `owner` is the object's controller. A namespaced owner controls only objects
+/// in its namespace.
 pub fn is_controlled_by<K: Resource>(meta: &ObjectMeta, owner: &K) -> bool {
     let uid = owner.meta().uid.as_deref();
-    uid.is_some() && controller_of(meta).map(|o| o.uid.as_str()) == uid
+    let is_in_scope = owner.meta().namespace.is_none() || owner.meta().namespace == meta.namespace;
+    is_in_scope && uid.is_some() && controller_of(meta).map(|o| o.uid.as_str()) == uid
 }
 
 /// Builds the controller reference that `owner` puts on the objects it creates. Foreground deletion

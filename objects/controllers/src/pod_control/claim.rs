@@ -105,7 +105,7 @@ where
 {
     let meta = owner.meta();
     let namespace = meta.namespace.as_deref().unwrap_or_default();
-    informer.check_controlled_by(meta.uid.as_deref().unwrap_or_default())?;
+    informer.check_controlled_by(meta)?;
     let candidates = informer.claimable(meta, selector.match_labels.as_ref());
     let api = Api::<K>::namespaced(client.clone(), namespace);
     let (mut owned, mut failure, mut alive) = (Vec::new(), None, None);

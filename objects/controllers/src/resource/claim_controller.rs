@@ -165,9 +165,9 @@ impl ResourceClaimController {
     }
 
     fn owned(&self, pod: &Pod) -> Result<OwnedClaims, Error> {
-        let (uid, mut owned) = (pod.uid().unwrap_or_default(), OwnedClaims::default());
-        self.claims.check_controlled_by(&uid)?;
-        for claim in self.claims.controlled_by(&uid) {
+        let mut owned = OwnedClaims::default();
+        self.claims.check_controlled_by(&pod.metadata)?;
+        for claim in self.claims.controlled_by(&pod.metadata) {
             owned.names.insert(claim.name_any());
             if let Some(entry) = claim.annotations().get(ENTRY_ANNOTATION) {
                 owned.by_entry.entry(entry.clone()).or_insert_with(|| claim.name_any());

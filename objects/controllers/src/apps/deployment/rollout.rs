@@ -112,10 +112,9 @@ impl Deployments {
     /// Returns whether any pod of these sets may still be running, including terminating pods.
     fn has_running_pods(&self, sets: &[Arc<ReplicaSet>]) -> bool {
         sets.iter().any(|set| {
-            let uid = set.metadata.uid.as_deref().unwrap_or_default();
             !has_current_status(set)
                 || size(set).actual > 0
-                || self.pods.controlled_by(uid).iter().any(|pod| !pods::is_finished(pod))
+                || self.pods.controlled_by(&set.metadata).iter().any(|pod| !pods::is_finished(pod))
         })
     }
 

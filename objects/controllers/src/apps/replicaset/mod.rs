@@ -26,6 +26,7 @@ use controller_runtime::objects::pods;
 use controller_runtime::objects::selector::is_empty;
 use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::{Pod, ReplicationController};
+use kube::api::ObjectMeta;
 
 use super::workload::{self, Availability, RECHECK};
 use crate::pod_control::claim::claim_all;
@@ -127,14 +128,15 @@ impl<K: ReplicaKind> ReplicaSets<K> {
     /// Returns the pods of all ReplicaSets with the same owner. A scale-down prefers to delete pods
     /// from nodes that run several of these pods.
     fn related_pods(&self, set: &ReplicaSet) -> Vec<Arc<Pod>> {
-        let uid = set.metadata.uid.clone().unwrap_or_default();
-        let uids: Vec<_> = match controller_of(&set.metadata) {
-            Some(owner) => {
-                let siblings = self.sets.controlled_by(&owner.uid);
-                siblings.iter().filter_map(|s| s.meta().uid.clone()).collect()
-            }
-            None => vec![uid],
+        let Some(owner) = controller_of(&set.metadata) else {
+            return self.pods.controlled_by(&set.metadata);
         };
-        uids.iter().flat_map(|uid| self.pods.controlled_by(uid)).collect()
+        let owner = ObjectMeta {
+            namespace: set.metadata.namespace.clone(),
+            uid: Some(owner.uid.clone()),
+            ..ObjectMeta::default()
+        };
+        let siblings = self.sets.controlled_by(&owner);
+        siblings.iter().flat_map(|sibling| self.pods.controlled_by(sibling.meta())).collect()
     }
 }

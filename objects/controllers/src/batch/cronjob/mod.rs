@@ -101,9 +101,8 @@ impl CronJobs {
         if let Some(object) = unseen.or_else(|| self.written.unseen(key, |k| self.jobs.get(k))) {
             return Err(Error::Behind(object.to_string()));
         }
-        let uid = cron_job.uid().unwrap_or_default();
-        self.jobs.check_controlled_by(&uid)?;
-        let mut jobs = self.jobs.controlled_by(&uid);
+        self.jobs.check_controlled_by(&cron_job.metadata)?;
+        let mut jobs = self.jobs.controlled_by(&cron_job.metadata);
         jobs.sort_by_key(|job| start_time(job));
         let before = cron_job.status.clone().unwrap_or_default();
         let mut status = before.clone();

@@ -55,7 +55,7 @@ impl Orphans {
     }
 
     fn enqueue_pods_of(&self, job: &Job) {
-        let pods = self.pods.controlled_by(job.metadata.uid.as_deref().unwrap_or_default());
+        let pods = self.pods.controlled_by(&job.metadata);
         for pod in pods.iter().filter(|pod| has_finalizer(pod)) {
             self.queue.add(ObjectKey::of(&**pod));
         }

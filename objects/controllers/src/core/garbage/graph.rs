@@ -113,7 +113,7 @@ impl Graph {
             // The object's owners may have been waiting only for this object.
             work.extend(object.owners.iter().filter_map(|o| self.if_waiting(&o.uid)));
             if object.waits_for_dependents() {
-                work.extend(self.dependents_of(&uid).iter().map(|d| d.uid.clone()));
+                work.extend(self.dependents_of(&object).iter().map(|d| d.uid.clone()));
             }
             if object.waits_for_dependents() || object.orphans_dependents() {
                 work.push(uid);
@@ -143,10 +143,11 @@ impl Graph {
         self.objects.get(uid).cloned()
     }
 
-    /// Returns all objects that name this UID as an owner.
-    pub(super) fn dependents_of(&self, uid: &str) -> Vec<Arc<ObservedObject>> {
-        let uids = self.dependents.get(uid).into_iter().flatten();
-        uids.filter_map(|uid| self.objects.get(uid).cloned()).collect()
+    /// Returns the objects that name this owner, within its namespace if it has one.
+    pub(super) fn dependents_of(&self, owner: &ObservedObject) -> Vec<Arc<ObservedObject>> {
+        let uids = self.dependents.get(&owner.uid).into_iter().flatten();
+        let all = uids.filter_map(|uid| self.objects.get(uid).cloned());
+        all.filter(|it| owner.namespace.is_empty() || owner.namespace == it.namespace).collect()
     }
 
     /// Returns the number of observations so far.
@@ -286,7 +287,7 @@ mod tests {
         work.sort();
         assert_eq!(work, ["d", "o"]);
         assert_eq!(graph.remove("d"), ["o"]);
-        assert!(graph.dependents_of("o").is_empty());
+        assert!(graph.dependents_of(&graph.get("o").unwrap()).is_empty());
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl Collector {
             unseen |= !was_seen && owner != OwnerState::Gone;
             owners.push(owner);
         }
-        let dependents = self.graph.lock().dependents_of(uid);
+        let dependents = self.graph.lock().dependents_of(&object);
         let in_cycle = dependents.iter().any(|d| d.waits_for_dependents());
         match decide(&object, &owners, in_cycle, !dependents.is_empty()) {
             GarbageDecision::Keep => Ok(unseen.then_some(UNSEEN_OWNER_RECHECK)),
@@ -141,7 +141,7 @@ impl Collector {
     }
 
     async fn orphan_dependents(&self, owner: &ObservedObject) -> ReconcileResult {
-        let dependents = self.graph.lock().dependents_of(&owner.uid);
+        let dependents = self.graph.lock().dependents_of(owner);
         let drops =
             dependents.iter().map(|d| self.drop_owners(d, std::slice::from_ref(&owner.uid)));
         let results = stream::iter(Vec::from_iter(drops)).buffer_unordered(CALLS_MAX);
@@ -151,7 +151,7 @@ impl Collector {
     }
 
     async fn wait_for_dependents(&self, owner: &ObservedObject) -> ReconcileResult {
-        let dependents = self.graph.lock().dependents_of(&owner.uid);
+        let dependents = self.graph.lock().dependents_of(owner);
         let blocking: Vec<_> = dependents.iter().filter(|d| d.blocks(&owner.uid)).collect();
         if blocking.is_empty() {
             return self.remove_finalizer(owner, FOREGROUND).await;

@@ -124,7 +124,7 @@ fn may_be_in_use(cycle: &Cycle<'_>, claim: &ResourceClaim) -> bool {
 }
 
 fn extended_claim(cycle: &Cycle<'_>) -> Option<Arc<ResourceClaim>> {
-    let owned = cycle.objects.resource_claims.controlled_by(&cycle.pod.uid);
+    let owned = cycle.objects.resource_claims.controlled_by(&cycle.pod.object.metadata);
     owned.into_iter().find(|claim| claim.annotations().contains_key(extended::ANNOTATION))
 }
 
