@@ -8,7 +8,6 @@ use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
 use crate::api::Api;
-use crate::error::ignore_not_found;
 use crate::key::ObjectKey;
 
 /// Sets the condition `DisruptionTarget` with the reason and message in `cause`, then deletes the
@@ -26,8 +25,12 @@ pub async fn delete_with_condition(
     cause["lastTransitionTime"] = json!(values::time::text(now));
     let patch = json!({ "metadata": { "uid": pod.uid() }, "status": { "conditions": [cause] } });
     let patch = Patch::Strategic(patch);
-    ignore_not_found(api.patch_status(&key.name, &PatchParams::default(), &patch).await)?;
+    let marked = api.patch_status(&key.name, &PatchParams::default(), &patch).await.map(drop);
+    if api.ignore_if_gone(&pod.metadata, marked).await?.is_none() {
+        return Ok(false);
+    }
     let uid = Preconditions { uid: pod.uid(), resource_version: None };
     let params = DeleteParams::default().preconditions(uid);
-    Ok(ignore_not_found(api.delete(&key.name, &params).await)?.is_some())
+    let deleted = api.delete(&key.name, &params).await;
+    Ok(api.ignore_if_gone(&pod.metadata, deleted).await?.is_some())
 }

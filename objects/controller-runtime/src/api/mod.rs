@@ -6,6 +6,7 @@
 //! and one serializer for it.
 
 pub(crate) mod accounts;
+mod confirm;
 pub mod discovery;
 pub mod disrupt;
 pub(crate) mod json;

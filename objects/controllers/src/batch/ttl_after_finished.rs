@@ -9,7 +9,7 @@ use controller_runtime::api::Api;
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{queue_changes, reconcile_keys};
-use controller_runtime::error::{ReconcileResult, ignore_not_found};
+use controller_runtime::error::ReconcileResult;
 use controller_runtime::informer::Informer;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
@@ -53,7 +53,7 @@ impl JobExpiry {
         let unchanged = Preconditions { uid: job.uid(), resource_version: job.resource_version() };
         let params = DeleteParams::foreground().preconditions(unchanged);
         let api = Api::<Job>::namespaced(self.client.clone(), &key.namespace);
-        ignore_not_found(api.delete(&key.name, &params).await)?;
+        api.ignore_if_gone(&job.metadata, api.delete(&key.name, &params).await).await?;
         Ok(None)
     }
 }

@@ -16,7 +16,7 @@ use controller_runtime::api::Api;
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::error::{Error, ReconcileResult};
 use controller_runtime::informer::lookup::Lookup;
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
@@ -207,11 +207,12 @@ impl PodCollector {
                 }]);
             }
             let patch = Patch::Strategic(json!({"metadata": {"uid": pod.uid()}, "status": status}));
-            ignore_not_found(api.patch_status(&name, &PatchParams::default(), &patch).await)?;
+            let marked = api.patch_status(&name, &PatchParams::default(), &patch).await.map(drop);
+            api.ignore_if_gone(&pod.metadata, marked).await?;
         }
         let uid = Preconditions { uid: pod.uid(), resource_version: None };
         let params = DeleteParams::default().grace_period(0).preconditions(uid);
-        ignore_not_found(api.delete(&name, &params).await)?;
+        api.ignore_if_gone(&pod.metadata, api.delete(&name, &params).await).await?;
         Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use controller_runtime::api::Api;
 use controller_runtime::api::discovery::Metadata;
-use controller_runtime::error::{is_conflict, status_of};
+use controller_runtime::error::status_of;
 use controller_runtime::key::ObjectKey;
 use futures::future::join_all;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::APIResource;
@@ -133,9 +133,14 @@ impl MigratedResource {
     async fn touch(&self, key: &ObjectKey, version: &str) -> kube::Result<()> {
         let patch = Patch::Merge(json!({"metadata": {"resourceVersion": version}}));
         let by = PatchParams::apply(super::NAME);
-        match self.objects(&key.namespace).patch(&key.name, &by, &patch).await {
-            Err(error) if !is_conflict(&error) && status_of(&error) != Some(404) => Err(error),
-            _ => Ok(()),
+        let api = self.objects(&key.namespace);
+        match api.patch(&key.name, &by, &patch).await {
+            // Admission can deny a write with these codes too.
+            Err(error) if matches!(status_of(&error), Some(404 | 409)) => {
+                let live = api.find_metadata(&key.name).await?.and_then(|it| it.resource_version);
+                if live.as_deref() == Some(version) { Err(error) } else { Ok(()) }
+            }
+            other => other.map(drop),
         }
     }
 }

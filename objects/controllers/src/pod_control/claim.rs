@@ -183,7 +183,12 @@ where
     owners.retain(|of| Some(&of.uid) != owner.meta().uid.as_ref());
     let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
     finalizers.retain(|has| Some(has.as_str()) != finalizer);
-    patch_owners(api, object, &owners, &finalizers).await.map(drop)
+    match patch_owners(api, object, &owners, &finalizers).await {
+        // Compat: an invalid object does not hold up its owner. The owner does not count the object
+        // in any case, and tries to release it again in its next reconciliation.
+        Err(error) if status_of(&error) == Some(422) => Ok(()),
+        other => other.map(drop),
+    }
 }
 
 /// Patches the object's owner references and finalizers. Returns `None` if the object is gone or
@@ -202,11 +207,8 @@ async fn patch_owners<K: InformerKind>(
         "finalizers": finalizers,
     }});
     let name = meta.name.as_deref().unwrap_or_default();
-    match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
-        Ok(patched) => Ok(Some(patched)),
-        Err(error) if matches!(status_of(&error), Some(404 | 422)) => Ok(None),
-        Err(error) => Err(error),
-    }
+    let patched = api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await;
+    api.ignore_if_gone(meta, patched).await
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::{Api, ApiCall, body};
-use controller_runtime::error::{Error, is_namespace_terminating, is_not_found, message_of};
+use controller_runtime::error::{Error, is_namespace_terminating, message_of};
 use controller_runtime::informer::Change;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::{controller_of, is_being_deleted};
@@ -293,9 +293,9 @@ impl OwnedPods {
             }
             Err(error) => {
                 self.expectations.deletion_seen(key, uid.as_deref().unwrap_or_default());
-                if is_not_found(&error) {
+                let Err(error) = api.ignore_if_gone::<()>(&pod.metadata, Err(error)).await else {
                     return Ok(());
-                }
+                };
                 let message = format!("Error deleting: {}", message_of(&error));
                 self.recorder.record(owner.clone(), Severity::Warning, "FailedDelete", message);
                 Err(error)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use controller_runtime::api::Api;
 use controller_runtime::context::Context;
 use controller_runtime::controller::reconcile_keys;
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
+use controller_runtime::error::{Error, ReconcileResult};
 use credentials::CertificateRequest;
 use k8s_openapi::api::authorization::v1::{
     ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
@@ -114,8 +114,6 @@ pub(crate) async fn approve(
     let api = Api::<CertificateSigningRequest>::all(client.clone());
 
     let updated = api.update_fields(&request.name_any(), Some("approval"), &fields).await;
-    match ignore_not_found(updated) {
-        Err(error) if is_conflict(&error) => Ok(None),
-        other => Ok(other.map(|_| None)?),
-    }
+    api.ignore_if_gone(&request.metadata, updated).await?;
+    Ok(None)
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use controller_runtime::api::Api;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{queue_all, reconcile_keys};
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
+use controller_runtime::error::{Error, ReconcileResult};
 use credentials::{CertificateRequest, Terms};
 use futures::future::{join, join_all};
 use jiff::Timestamp;
@@ -133,11 +133,8 @@ async fn write(
         "status": status,
     });
     let updated = api.update_fields(&request.name_any(), Some("status"), &fields).await;
-    match ignore_not_found(updated) {
-        // The conflicting change will trigger another reconciliation of the request.
-        Err(error) if is_conflict(&error) => Ok(None),
-        other => Ok(other.map(|_| None)?),
-    }
+    api.ignore_if_gone(&request.metadata, updated).await?;
+    Ok(None)
 }
 
 #[cfg(test)]

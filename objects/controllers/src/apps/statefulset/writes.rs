@@ -3,9 +3,7 @@
 use std::sync::Arc;
 
 use controller_runtime::api::{Api, requests};
-use controller_runtime::error::{
-    Error, is_already_exists, is_conflict, is_namespace_terminating, is_not_found,
-};
+use controller_runtime::error::{Error, is_already_exists, is_namespace_terminating};
 use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
@@ -70,9 +68,9 @@ impl StatefulSets {
         if result.is_err() || cached.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some()) {
             self.own.expectations.deletion_seen(&key, &pod.uid().unwrap_or_default());
         }
-        match result {
-            Err(error) if is_not_found(&error) || is_conflict(&error) => Ok(()),
-            result => self.report(set, "Delete", &pod, result.map_err(Error::from)),
+        match api.ignore_if_gone(&pod.metadata, result).await {
+            Ok(None) => Ok(()),
+            result => self.report(set, "Delete", &pod, result.map(drop).map_err(Error::from)),
         }
     }
 

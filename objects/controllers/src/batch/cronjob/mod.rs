@@ -13,8 +13,7 @@ use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
 use controller_runtime::error::{
-    Error, ReconcileResult, ignore_not_found, is_already_exists, is_namespace_terminating,
-    message_of,
+    Error, ReconcileResult, is_already_exists, is_namespace_terminating, message_of,
 };
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
@@ -351,7 +350,8 @@ impl CronJobs {
         let api = Api::<Job>::namespaced(self.client.clone(), &namespace);
         let params = DeleteParams::background()
             .preconditions(Preconditions { uid: job.uid(), resource_version: None });
-        match ignore_not_found(api.delete(&job.name_any(), &params).await) {
+        let deleted = api.delete(&job.name_any(), &params).await;
+        match api.ignore_if_gone(job.meta(), deleted).await {
             Ok(_) => {
                 let message = format!("Deleted job {}", job.name_any());
                 self.recorder.normal(cron_job, "SuccessfulDelete", message);
@@ -384,7 +384,7 @@ impl CronJobs {
         });
         let api = Api::<CronJob>::namespaced(self.client.clone(), &key.namespace);
         let written = api.update_fields(&key.name, Some("status"), &fields).await;
-        if let Some(written) = ignore_not_found(written)? {
+        if let Some(written) = api.ignore_if_gone(cron_job.meta(), written).await? {
             self.own.wrote(key, &written);
         }
         Ok(())

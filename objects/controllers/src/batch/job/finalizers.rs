@@ -1,13 +1,13 @@
 //! The API calls with which the Job controller adds and removes pod finalizers.
 
 use controller_runtime::api::Api;
-use controller_runtime::error::status_of;
+use controller_runtime::error::Error;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
 use kube::{Client, ResourceExt};
 use serde_json::json;
 
-use super::view::FINALIZER;
+use super::view::{FINALIZER, has_finalizer};
 
 /// The precondition for removing a pod's finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,13 +34,13 @@ pub(super) async fn add_finalizer(client: &Client, pod: &Pod) -> Result<Pod, kub
 
 /// Removes the tracking finalizer from a pod.
 ///
-/// *Errors*: fails if the request fails. The caller can retry. It is not an error if the pod is
-/// gone or another pod has its name.
+/// *Errors*: fails unless the server has shown that the finalizer or the pod is gone. The caller
+/// can retry.
 pub(super) async fn remove_finalizer(
     client: &Client,
     pod: &Pod,
     precondition: Precondition,
-) -> Result<(), kube::Error> {
+) -> Result<(), Error> {
     let mut patch = json!({"metadata": {
         "uid": pod.metadata.uid,
         "$deleteFromPrimitiveList/finalizers": [FINALIZER],
@@ -50,9 +50,13 @@ pub(super) async fn remove_finalizer(
     }
     let api = Api::<Pod>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
     let (params, patch) = (PatchParams::default(), Patch::Strategic(patch));
-    match api.patch(&pod.name_any(), &params, &patch).await {
-        // Status 422 means that the pod's UID differs.
-        Err(error) if !matches!(status_of(&error), Some(404 | 422)) => Err(error),
-        _ => Ok(()),
+    let patched = api.patch(&pod.name_any(), &params, &patch).await;
+    let patched = patched.map(|stored| has_finalizer(&stored));
+    if api.ignore_if_gone(&pod.metadata, patched).await? == Some(true) {
+        return Err(Error::Object(format!(
+            "admission kept the finalizer of pod {}",
+            pod.name_any()
+        )));
     }
+    Ok(())
 }

@@ -34,7 +34,7 @@ use controller_runtime::api::Api;
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, message_of};
+use controller_runtime::error::{Error, ReconcileResult};
 use controller_runtime::informer::Informer;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::{controller_of, is_being_deleted};
@@ -247,7 +247,7 @@ impl Jobs {
         let tried = results.len();
         let mut failures = results.into_iter().filter_map(Result::err);
         let Some(first) = failures.next() else { return Ok(()) };
-        Err(Error::Partly { failed: 1 + failures.count(), tried, first: message_of(&first) })
+        Err(Error::Partly { failed: 1 + failures.count(), tried, first: first.message() })
     }
 
     async fn write_status(
@@ -263,7 +263,7 @@ impl Jobs {
         let namespace = job.namespace().unwrap_or_default();
         let api = Api::<Job>::namespaced(self.own.client.clone(), &namespace);
         let written = api.update_fields(&job.name_any(), Some("status"), &fields).await;
-        if let Some(written) = ignore_not_found(written)? {
+        if let Some(written) = api.ignore_if_gone(job.meta(), written).await? {
             self.memory.wrote(&written);
             self.record_events(job, before, status);
         }

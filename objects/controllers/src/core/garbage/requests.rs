@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::discovery::{Metadata, ResourceType, discover};
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
 use controller_runtime::recorder::Severity;
 use futures::stream::{self, StreamExt as _};
 use k8s_openapi::api::core::v1::ObjectReference;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
 use serde_json::{Value, json};
 
@@ -185,8 +185,7 @@ impl Collector {
         let patched = api.patch(&object.name, &PatchParams::default(), &patch).await;
         // Discard the response and rely on the watch, because the response may be older than the
         // latest watch event.
-        self.map_conflict(object, ignore_not_found(patched).map(drop))?;
-        Ok(None)
+        self.check_write(object, patched.map(drop)).await
     }
 
     async fn delete(
@@ -213,23 +212,23 @@ impl Collector {
             ..DeleteParams::default()
         };
         let api = object.resource.objects(&self.client, &object.namespace);
-        let deleted = ignore_not_found(api.delete(&object.name, &params).await);
-        self.map_conflict(object, deleted.map(drop))?;
-        Ok(None)
+        self.check_write(object, api.delete(&object.name, &params).await).await
     }
 
-    /// Converts a conflict into `Error::Behind`. A conflict means that the object has changed, and
-    /// its watch will report the change.
-    fn map_conflict<T>(
+    /// Returns the error of a write, unless its object is gone.
+    async fn check_write(
         &self,
         object: &ObservedObject,
-        result: Result<T, kube::Error>,
-    ) -> Result<Option<T>, Error> {
-        match result {
-            Ok(value) => Ok(Some(value)),
-            Err(error) if is_conflict(&error) => Err(Error::Behind(object.name.clone())),
-            Err(error) => Err(error.into()),
-        }
+        write: kube::Result<()>,
+    ) -> ReconcileResult {
+        let identity = ObjectMeta {
+            name: Some(object.name.clone()),
+            uid: Some(object.uid.clone()),
+            ..ObjectMeta::default()
+        };
+        let api = object.resource.objects(&self.client, &object.namespace);
+        api.ignore_if_gone(&identity, write).await?;
+        Ok(None)
     }
 }
 

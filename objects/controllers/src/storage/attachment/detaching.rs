@@ -88,8 +88,9 @@ impl DiskAttacher {
         }
         let api = Api::<VolumeAttachment>::all(self.client.clone());
         match (ignore_not_found(api.delete(&name, &DeleteParams::default()).await)?, cached) {
-            (None, None) => Ok(true),
-            (Some(_), None) => Err(Error::Behind(name)),
+            // Admission can deny a deletion with 404 too.
+            (None, None) if api.get_opt(&name).await?.is_none() => Ok(true),
+            (_, None) => Err(Error::Behind(name)),
             (_, Some(_)) => Ok(false),
         }
     }
