@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::context::Context;
-use controller_runtime::controller::on_change;
-use controller_runtime::informer::{Change, Informer, InformerKind};
+use controller_runtime::controller::{on_change, queue_changes};
+use controller_runtime::informer::{Informer, InformerKind};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::controller_of;
 use controller_runtime::objects::pods;
@@ -93,14 +93,7 @@ pub(super) fn adopter_keys<K: Workload>(
 pub(super) fn follow<K: Workload>(context: &Context, component: &'static str) -> Arc<OwnedPods> {
     let own = Arc::new(OwnedPods::new(context.client.clone(), context.recorder(component)));
     let owners = context.informer::<K>();
-    on_change(&owners, &own, |own, change| {
-        let key = ObjectKey::of(&**change.object());
-        // A new owner of the same name must not wait for the pods of the old one.
-        if !matches!(change, Change::Updated { old, new } if old.meta().uid == new.meta().uid) {
-            own.expectations.forget(&key);
-        }
-        own.queue.add(key);
-    });
+    queue_changes(&owners, &own.queue, |_| true);
     on_change(&context.informer::<Pod>(), &own, move |own, change| own.changed(&owners, change));
     own
 }

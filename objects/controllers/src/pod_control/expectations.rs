@@ -1,21 +1,33 @@
 //! Tracks the creations and deletions that a controller has requested but not yet observed through
 //! its informer.
 //!
-//! Invariant: while an owner has unmet expectations, its controller creates and deletes nothing
-//! more, so a slow cache never causes duplicate work. Expectations expire after a while, so a lost
-//! event only delays the controller and never blocks it.
-//!
-//! Must not know: kinds. The owner is a key, and the expected objects are UIDs or plain counts.
+//! Invariants: while an owner has unmet expectations, its controller creates and deletes nothing
+//! more, so a slow cache never causes duplicate work. Time alone meets no expectation: if an event
+//! may never come, the cache is compared with the server. Expectations belong to the owner's UID,
+//! so a successor with the same name does not inherit them.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::error::{Error, status_of};
+use controller_runtime::informer::Informer;
 use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::{is_being_deleted, is_controlled_by};
+use controller_runtime::objects::selector::selects;
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
+use kube::Resource;
+use kube::api::ListParams;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The timeout after which an expected event is considered lost.
+use super::OwnedPods;
+
+/// The time after which an expected event may have been lost.
 const EXPECTATIONS_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+/// The time that a write in flight, or a lagging cache, gets before the next comparison.
+const COMPARISON_DELAY: Duration = Duration::from_secs(5);
 
 /// The expectations of all owners of one controller.
 #[derive(Debug, Default)]
@@ -25,26 +37,27 @@ pub(crate) struct Expectations {
 
 #[derive(Debug)]
 struct PendingChanges {
-    creations: i64,
+    owner_uid: Option<String>,
+    creations: usize,
     /// The UIDs of the expected deletions. A count would not work, because a pod's deletion is
     /// observed twice: as a deletion timestamp and as its removal.
     deletions: HashSet<String>,
     since: Instant,
-}
-
-impl Default for PendingChanges {
-    fn default() -> Self {
-        Self { creations: 0, deletions: HashSet::new(), since: Instant::now() }
-    }
+    /// The time of the next comparison with the server, if it is not the usual timeout.
+    compare_at: Option<Instant>,
 }
 
 impl Expectations {
     /// Records that `count` creations are expected. Call this before sending the requests.
-    pub(crate) fn expect_creations(&self, owner: &ObjectKey, count: usize) {
+    pub(crate) fn expect_creations(
+        &self,
+        owner: &ObjectKey,
+        owner_uid: Option<String>,
+        count: usize,
+    ) {
         let mut owners = self.owners.lock();
-        let expected = owners.entry(owner.clone()).or_default();
-        expected.creations += i64::try_from(count).expect("a count of pods fits");
-        expected.since = Instant::now();
+        let expected = owners.entry(owner.clone()).or_insert(PendingChanges::new(owner_uid));
+        expected.creations += count;
     }
 
     /// Records that the deletions of these UIDs are expected. Call this before sending the
@@ -52,12 +65,12 @@ impl Expectations {
     pub(crate) fn expect_deletions(
         &self,
         owner: &ObjectKey,
+        owner_uid: Option<String>,
         uids: impl IntoIterator<Item = String>,
     ) {
         let mut owners = self.owners.lock();
-        let expected = owners.entry(owner.clone()).or_default();
+        let expected = owners.entry(owner.clone()).or_insert(PendingChanges::new(owner_uid));
         expected.deletions.extend(uids);
-        expected.since = Instant::now();
     }
 
     /// Records that an expected creation was observed, or that it failed and will never be
@@ -68,40 +81,97 @@ impl Expectations {
 
     /// Cancels `count` expected creations that will never be observed because they were not made.
     pub(crate) fn cancel_creations(&self, owner: &ObjectKey, count: usize) {
-        if let Some(expected) = self.owners.lock().get_mut(owner) {
-            // Another client's creation may have been counted, so the count stops at zero.
-            let count = i64::try_from(count).expect("a count of pods fits");
-            expected.creations = (expected.creations - count).max(0);
-        }
+        // Another client's creation may have been counted, so the count stops at zero.
+        self.update(owner, |it| it.creations = it.creations.saturating_sub(count));
     }
 
     /// Records that the deletion of this object was observed, or that it failed.
     pub(crate) fn deletion_seen(&self, owner: &ObjectKey, uid: &str) {
-        if let Some(expected) = self.owners.lock().get_mut(owner) {
-            expected.deletions.remove(uid);
-        }
+        self.update(owner, |it| it.deletions.remove(uid));
     }
 
-    /// Returns whether the cache shows all expected changes for this owner, or the expectations
-    /// have expired.
-    pub(crate) fn met(&self, owner: &ObjectKey) -> bool {
+    /// Returns when the cache is to be compared with the server, or `None` if it shows all expected
+    /// changes for this owner.
+    pub(crate) fn pending_until<K: Resource>(&self, owner: &K) -> Option<Instant> {
+        let key = ObjectKey::of(owner);
         let mut owners = self.owners.lock();
-        let is_met = owners.get(owner).is_none_or(|expected| {
-            assert!(expected.creations >= 0, "a creation is counted off at most once");
-            let all_seen = expected.creations == 0 && expected.deletions.is_empty();
-            all_seen || expected.since.elapsed() > EXPECTATIONS_TIMEOUT
-        });
-        if is_met {
-            // Drop expired expectations too, so that a lost event does not also delay the next
-            // changes.
-            owners.remove(owner);
+        let expected = owners.get(&key)?;
+        let all_seen = expected.creations == 0 && expected.deletions.is_empty();
+        if all_seen || expected.owner_uid != owner.meta().uid {
+            owners.remove(&key);
+            return None;
         }
-        is_met
+        Some(expected.compare_at.unwrap_or(expected.since + EXPECTATIONS_TIMEOUT))
     }
 
-    /// Drops the expectations of a deleted owner.
+    /// Drops the expectations of an owner.
     pub(crate) fn forget(&self, owner: &ObjectKey) {
         self.owners.lock().remove(owner);
+    }
+
+    fn update<T>(&self, owner: &ObjectKey, change: impl FnOnce(&mut PendingChanges) -> T) {
+        self.owners.lock().get_mut(owner).map(change);
+    }
+}
+
+impl PendingChanges {
+    fn new(owner_uid: Option<String>) -> Self {
+        let since = Instant::now();
+        Self { owner_uid, creations: 0, deletions: HashSet::new(), since, compare_at: None }
+    }
+}
+
+impl OwnedPods {
+    /// Returns whether the cache shows the owner's earlier creations and deletions. Order: call
+    /// this before reading the pods, and before expecting more changes.
+    pub(crate) async fn is_current<K: Resource>(
+        &self,
+        owner: &K,
+        selector: &LabelSelector,
+        pods: &Informer<Pod>,
+    ) -> Result<bool, Error> {
+        let Some(due) = self.expectations.pending_until(owner) else { return Ok(true) };
+        if Instant::now() < due {
+            return Ok(false);
+        }
+        let key = ObjectKey::of(owner);
+        let labels = selector.match_labels.iter().flatten();
+        let labels: Vec<_> = labels.map(|(name, value)| format!("{name}={value}")).collect();
+        let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
+        let live = api.list_metadata(&ListParams::default().labels(&labels.join(","))).await?;
+        let staying = |pod: &ObjectMeta| {
+            let is_own = is_controlled_by(pod, owner) && selects(selector, pod.labels.as_ref());
+            pod.uid.clone().filter(|_| is_own && !is_being_deleted(pod))
+        };
+        let cached = pods.controlled_by(owner.meta());
+        let cached: HashSet<_> = cached.iter().filter_map(|pod| staying(&pod.metadata)).collect();
+        if cached != live.iter().filter_map(staying).collect() {
+            self.compare_after(&key, COMPARISON_DELAY);
+            return Ok(false);
+        }
+        self.expectations.forget(&key);
+        Ok(true)
+    }
+
+    /// Returns whether a failed write may have taken effect, and so must stay expected. If so,
+    /// schedules a comparison with the server.
+    pub(crate) fn keep_expecting(&self, owner: &ObjectKey, error: &kube::Error) -> bool {
+        match status_of(error) {
+            // The server may still be working on the request.
+            None | Some(502 | 504) => self.compare_after(owner, COMPARISON_DELAY),
+            Some(500..) => self.compare_after(owner, Duration::ZERO),
+            Some(_) => return false,
+        }
+        true
+    }
+
+    fn compare_after(&self, owner: &ObjectKey, delay: Duration) {
+        let due = Some(Instant::now() + delay);
+        self.expectations.update(owner, |it| it.compare_at = it.compare_at.max(due));
+        // Without a delay, the retry of the failed reconciliation compares, after its backoff.
+        if !delay.is_zero() {
+            self.queue.add_after(owner.clone(), delay);
+        }
     }
 }
 
@@ -109,49 +179,27 @@ impl Expectations {
 mod tests {
     use super::*;
 
-    #[tokio::test(start_paused = true)]
-    async fn an_owner_waits_for_its_own_creations_and_deletions() {
-        let expectations = Expectations::default();
-        let (a, b) = (ObjectKey::new("n", "a"), ObjectKey::new("n", "b"));
-        expectations.expect_creations(&a, 2);
-        expectations.expect_deletions(&a, ["u".to_owned()]);
-        assert!(!expectations.met(&a) && expectations.met(&b));
-        expectations.creation_seen(&a);
-        expectations.creation_seen(&a);
-        expectations.deletion_seen(&a, "another");
-        assert!(!expectations.met(&a), "the deletion was not seen");
-        expectations.deletion_seen(&a, "u");
-        expectations.deletion_seen(&a, "u");
-        assert!(expectations.met(&a));
+    #[test]
+    fn an_owner_waits_for_its_own_creations_and_deletions() {
+        let (expectations, key) = (Expectations::default(), ObjectKey::default());
+        expectations.expect_creations(&key, None, 2);
+        expectations.expect_deletions(&key, None, ["u".to_owned()]);
+        expectations.creation_seen(&key);
+        expectations.creation_seen(&key);
+        expectations.deletion_seen(&key, "another");
+        assert!(expectations.pending_until(&Pod::default()).is_some());
+        expectations.deletion_seen(&key, "u");
+        expectations.deletion_seen(&key, "u");
+        assert!(expectations.pending_until(&Pod::default()).is_none());
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_surplus_creation_does_not_count_towards_later_expectations() {
-        let expectations = Expectations::default();
-        let owner = ObjectKey::new("n", "a");
-        expectations.expect_creations(&owner, 1);
-        expectations.creation_seen(&owner);
-        expectations.creation_seen(&owner);
-        expectations.expect_creations(&owner, 1);
-        assert!(!expectations.met(&owner));
-    }
-
-    #[tokio::test(start_paused = true)]
-    #[should_panic(expected = "a creation is counted off at most once")]
-    async fn a_negative_number_of_expected_creations_panics() {
-        let expectations = Expectations::default();
-        let owner = ObjectKey::new("n", "a");
-        expectations.owners.lock().entry(owner.clone()).or_default().creations = -1;
-        expectations.met(&owner);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn expectations_expire_if_an_event_is_lost() {
-        let expectations = Expectations::default();
-        let owner = ObjectKey::new("n", "a");
-        expectations.expect_creations(&owner, 1);
-        assert!(!expectations.met(&owner));
-        tokio::time::advance(EXPECTATIONS_TIMEOUT + Duration::from_secs(1)).await;
-        assert!(expectations.met(&owner));
+    #[test]
+    fn a_surplus_creation_does_not_count_towards_later_expectations() {
+        let (expectations, key) = (Expectations::default(), ObjectKey::default());
+        expectations.expect_creations(&key, None, 1);
+        expectations.creation_seen(&key);
+        expectations.creation_seen(&key);
+        expectations.expect_creations(&key, None, 1);
+        assert!(expectations.pending_until(&Pod::default()).is_some());
     }
 }

@@ -3,8 +3,8 @@
 //!
 //! Invariants: a pod change updates its owner's expectations before the owner is queued. Creations
 //! start with one pod and double after each successful batch, so a template that the server rejects
-//! costs one request rather than hundreds. Expectations for requests that were not carried out are
-//! cancelled.
+//! costs one request rather than hundreds. An expectation is cancelled only if its request
+//! certainly had no effect.
 
 pub(crate) mod claim;
 pub(crate) mod expectations;
@@ -12,6 +12,8 @@ mod rate;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use controller_runtime::api::{Api, ApiCall, body};
@@ -22,6 +24,7 @@ use controller_runtime::objects::ownership::{controller_of, is_being_deleted};
 use controller_runtime::queue::Queue;
 use controller_runtime::recorder::{Recorder, Severity, reference_to};
 use expectations::Expectations;
+use futures::TryFutureExt as _;
 use futures::stream::{self, StreamExt};
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, PodTemplateSpec};
 use kube::api::{DeleteParams, PostParams, Preconditions};
@@ -191,12 +194,16 @@ impl OwnedPods {
             return Ok(());
         }
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
-        self.expectations.expect_creations(key, count);
+        self.expectations.expect_creations(key, owner.uid.clone(), count);
+        let unknown = AtomicUsize::new(0);
         let send = |position| {
             self.create_one(owner, api.create(&PostParams::default(), &build_pod(position)))
+                .inspect_err(|error| {
+                    unknown.fetch_add(self.keep_expecting(key, error).into(), Relaxed);
+                })
         };
         let (created, result) = slow_start(0..count, creations_max(template), send).await;
-        self.expectations.cancel_creations(key, count - created);
+        self.expectations.cancel_creations(key, count - created - unknown.load(Relaxed));
         match result {
             Err(error) if is_namespace_terminating(&error) => Ok(()),
             other => other.map_err(Into::into),
@@ -252,7 +259,7 @@ impl OwnedPods {
         pods: &[Arc<Pod>],
     ) -> Result<(), Error> {
         let uids = pods.iter().filter_map(|pod| pod.metadata.uid.clone());
-        self.expectations.expect_deletions(key, uids);
+        self.expectations.expect_deletions(key, owner.uid.clone(), uids);
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
         // Collect the futures first, because the compiler cannot check the lifetimes of a stream of
         // borrowing closures.
@@ -292,7 +299,9 @@ impl OwnedPods {
                 Ok(())
             }
             Err(error) => {
-                self.expectations.deletion_seen(key, uid.as_deref().unwrap_or_default());
+                if !self.keep_expecting(key, &error) {
+                    self.expectations.deletion_seen(key, uid.as_deref().unwrap_or_default());
+                }
                 let Err(error) = api.ignore_if_gone::<()>(&pod.metadata, Err(error)).await else {
                     return Ok(());
                 };

@@ -107,7 +107,7 @@ impl DaemonSets {
         status.collision_count = unless_zero(revisions.collisions).or(status.collision_count);
         // Order: check the expectations before reading the pods, so that the pods include every
         // expected change.
-        let may_act = self.own.expectations.met(key);
+        let may_act = self.own.is_current(&*set, &set.spec.selector, &self.pods).await?;
         let pods = claim_all(&self.own.client, &*set, &set.spec.selector, &self.pods).await?;
         let template = DaemonTemplate::new(&set, hash_of(&revisions.newest));
         let nodes = self.hosts.nodes_for(&template, &self.nodes, &pods);

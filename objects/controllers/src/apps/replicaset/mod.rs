@@ -81,7 +81,7 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         if is_empty(&spec.selector) {
             return Ok(None);
         }
-        let all_seen = self.own.expectations.met(key);
+        let all_seen = self.own.is_current(&*owner, &spec.selector, &self.pods).await?;
         let may_act = all_seen && !is_being_deleted(&set.metadata);
         let claimed = claim_all(&self.own.client, &*owner, &spec.selector, &self.pods).await?;
         let terminating = claimed.iter().filter(|pod| pods::is_terminating(pod)).count();
@@ -97,7 +97,7 @@ impl<K: ReplicaKind> ReplicaSets<K> {
             ignore_not_found(requests::update_status(&self.own.client, &changed).await)?;
         }
         let next = Availability::at(now, spec.min_ready_seconds).next_change(&active);
-        acted.map(|()| next.or((!self.own.expectations.met(key)).then_some(RECHECK)))
+        acted.map(|()| next.or(self.own.expectations.pending_until(&*owner).map(|_| RECHECK)))
     }
 
     async fn scale(

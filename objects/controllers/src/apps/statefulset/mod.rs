@@ -92,7 +92,7 @@ impl StatefulSets {
             self.history.forget(key);
             return Ok(None);
         };
-        if is_behind || !self.own.expectations.met(key) {
+        if is_behind || !self.own.is_current(&*set, &set.spec.selector, &self.pods).await? {
             return Ok(Some(RECHECK));
         }
         let is_member = |pod: &Pod| identity::ordinal(&set, pod).is_some();

@@ -24,8 +24,9 @@ impl StatefulSets {
         }
         self.set_claim_owners(set, &pod).await?;
         let key = ObjectKey::of(set);
-        self.own.expectations.expect_creations(&key, 1);
+        self.own.expectations.expect_creations(&key, set.uid(), 1);
         let result = requests::create(&self.own.client, &pod).await.map(drop);
+        // Even after an unknown outcome, the pod's name prevents a second creation.
         if result.is_err() {
             self.own.expectations.creation_seen(&key);
         }
@@ -58,14 +59,15 @@ impl StatefulSets {
 
     async fn delete_pod(&self, set: &StatefulSet, pod: Arc<Pod>) -> Result<(), Error> {
         let key = ObjectKey::of(set);
-        self.own.expectations.expect_deletions(&key, pod.uid());
+        self.own.expectations.expect_deletions(&key, set.uid(), pod.uid());
         let same_pod = Preconditions { uid: pod.uid(), resource_version: None };
         let api = Api::<Pod>::namespaced(self.own.client.clone(), &key.namespace);
         let result =
             api.delete(&pod.name_any(), &DeleteParams::default().preconditions(same_pod)).await;
         // If another client deleted the pod first, the expected watch event has already passed.
         let cached = self.pods.get(&ObjectKey::of(&*pod));
-        if result.is_err() || cached.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some()) {
+        let is_rejected = result.as_ref().is_err_and(|error| !self.own.keep_expecting(&key, error));
+        if is_rejected || cached.is_none_or(|pod| pod.metadata.deletion_timestamp.is_some()) {
             self.own.expectations.deletion_seen(&key, &pod.uid().unwrap_or_default());
         }
         match api.ignore_if_gone(&pod.metadata, result).await {

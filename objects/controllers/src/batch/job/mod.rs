@@ -152,7 +152,7 @@ impl Jobs {
         let Some(selector) = &spec.selector else { return Ok(None) };
         // Check the expectations before listing the pods. An event that arrives between the two
         // steps then only causes a delay.
-        let is_current = self.own.expectations.met(key);
+        let is_current = self.own.is_current(&*job, selector, &self.pods).await?;
         let (client, finalizer) = (&self.own.client, Some(view::FINALIZER));
         let mut pods = claim_tracked(client, &*job, selector, &self.pods, finalizer).await?;
         // Surplus pods lose their finalizer before they are deleted. If a deletion fails, adding
