@@ -1,10 +1,9 @@
 //! The garbage collector. It deletes objects that have lost their last owner, and completes the
 //! deletion of owners according to their propagation policy.
 //!
-//! Invariants: an owner counts as absent only if the server confirmed that or its deletion was
-//! observed; the cached graph alone never causes a deletion. Every deletion has preconditions on
-//! the UID and resourceVersion on which it was decided. UIDs are never reused, so an absent owner
-//! stays absent.
+//! Invariants: an owner counts as absent only if the server confirmed that it or its definition is
+//! gone; neither the cached graph nor discovery ever causes a deletion. Every deletion has
+//! preconditions on the UID and resourceVersion on which it was decided.
 //!
 //! There is one metadata watch per resource that supports list, watch and delete. Watches that
 //! other controllers already run are shared.

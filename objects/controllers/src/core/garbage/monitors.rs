@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_runtime::api::discovery::{Metadata, ResourceType, discover};
+use controller_runtime::api::discovery::{Metadata, ResourceType, discover_all};
 use controller_runtime::context::Context;
 use controller_runtime::informer::Change;
 use controller_runtime::informer::cache::ObjectCache;
@@ -12,6 +12,7 @@ use controller_runtime::informer::reflector::{self, Update};
 use kube::api::WatchParams;
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Collector;
@@ -42,12 +43,17 @@ impl Monitors {
         Self { context, collector, running: Mutex::default() }
     }
 
-    /// Retries discovery until it succeeds, then waits for all watches to sync. The wait has a
-    /// timeout, so that one resource that cannot be listed does not block all garbage collection.
+    /// Retries discovery until it is complete, then waits for all watches to sync. Both waits have
+    /// a timeout, so that one broken resource does not block all garbage collection.
     pub(super) async fn start(&self, sync_timeout: Duration) {
         let mut pause = Duration::from_millis(50);
-        while let Err(error) = self.discover().await {
-            tracing::debug!(%error, "resources were not discovered");
+        let began = Instant::now();
+        loop {
+            match self.discover().await {
+                Ok(unloaded) if unloaded.is_empty() || began.elapsed() > sync_timeout => break,
+                Ok(unloaded) => tracing::debug!(?unloaded, "discovery is incomplete"),
+                Err(error) => tracing::debug!(%error, "resources were not discovered"),
+            }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(Duration::from_secs(5));
         }
@@ -63,13 +69,14 @@ impl Monitors {
         }
     }
 
-    /// Starts watches for new resources and versions, and stops those of removed ones.
-    pub(super) async fn discover(&self) -> Result<(), kube::Error> {
-        let resources = discover(&self.context.client).await?;
+    /// Starts watches for new resources and versions, and stops those that are known to be removed.
+    /// Returns the registrations that the server has not loaded.
+    pub(super) async fn discover(&self) -> Result<Vec<String>, kube::Error> {
+        let found = discover_all(&self.context.client).await?;
         let mut known = HashMap::new();
         let mut wanted = HashSet::new();
         let mut running = self.running.lock();
-        for resource in resources {
+        for resource in found.resources {
             let key = (resource.api.group.clone(), resource.api.kind.clone());
             known.entry(key).or_insert_with(|| resource.clone());
             if !resource.supports(&REQUIRED_VERBS) || resource.is_events() {
@@ -84,15 +91,27 @@ impl Monitors {
                 running.insert(name, self.monitor(resource, seen));
             }
         }
+        let may_be_missing = |group: &str| {
+            !found.unloaded.is_empty()
+                || found.stale.iter().any(|it| it.split('/').next() == Some(group))
+        };
+        let mut removed = HashSet::new();
         running.retain(|name, monitor| {
-            let stays = wanted.contains(name);
+            let group = name.split_once('.').map_or("", |(_, group)| group);
+            let stays = wanted.contains(name) || may_be_missing(group);
             if !stays {
                 monitor.stop.cancel();
+                removed.insert(name.clone());
+                let seen = std::mem::take(&mut *monitor.seen.lock());
+                seen.iter().for_each(|uid| self.collector.removed(uid));
             }
             stays
         });
-        *self.collector.resources.write() = known;
-        Ok(())
+        let mut resources = self.collector.resources.write();
+        // A removed kind stays for one more round, in which its objects' dependents are examined.
+        resources.retain(|(group, _), it| may_be_missing(group) || removed.contains(&it.dotted()));
+        resources.extend(known);
+        Ok(found.unloaded)
     }
 
     fn monitor(&self, resource: Arc<ResourceType>, seen: SeenUids) -> Monitor {

@@ -1,11 +1,10 @@
 //! The garbage collector's API calls, which look up owners and carry out its decisions.
 
 use std::collections::HashSet;
-use std::sync::Arc;
 use std::time::Duration;
 
-use controller_runtime::api::discovery::{Metadata, ResourceType, discover};
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::api::discovery::{Metadata, ResourceType, definitions_api, discover_all};
+use controller_runtime::error::{Error, ReconcileResult, is_not_found};
 use controller_runtime::recorder::Severity;
 use futures::stream::{self, StreamExt as _};
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -76,8 +75,12 @@ impl Collector {
         if let Some(owner) = &seen {
             let group_kind = |r: &ResourceType| (r.api.group.clone(), r.api.kind.clone());
             let same = owner.namespace == namespace && owner.name == reference.name;
-            if same && group_kind(&owner.resource) == group_kind(&resource) {
-                return Ok((owner_state(owner), true));
+            // A foreground deletion is read again, because it may have been changed to orphaning.
+            if same
+                && group_kind(&owner.resource) == group_kind(&resource)
+                && !owner.waits_for_dependents()
+            {
+                return Ok((OwnerState::Live, true));
             }
             if owner.namespace != namespace {
                 self.warn_invalid_namespace(object, reference);
@@ -97,27 +100,36 @@ impl Collector {
         Ok((owner.as_ref().map_or(OwnerState::Gone, owner_state), false))
     }
 
-    /// Gets an owner. A 404 that names no object means that the version is no longer served, so the
-    /// owner may still exist in another one.
+    /// Gets an owner, or returns `None` if it is known not to exist.
     async fn get_owner(
         &self,
         resource: &ResourceType,
         namespace: &str,
         name: &str,
     ) -> Result<Option<Metadata>, Error> {
-        match resource.objects(&self.client, namespace).get(name).await {
-            Err(kube::Error::Api(status))
-                if status.code == 404
-                    && status.details.as_ref().is_none_or(|it| it.name.is_empty()) => {}
-            found => return Ok(ignore_not_found(found)?),
-        }
-        let all = discover(&self.client).await?;
-        let Some(served) = all.iter().find(|it| it.dotted() == resource.dotted()) else {
-            return Ok(None);
+        let error = match resource.objects(&self.client, namespace).get(name).await {
+            Err(error) if is_not_found(&error) => error,
+            found => return Ok(Some(found?)),
         };
-        let kind = (served.api.group.clone(), served.api.kind.clone());
-        self.resources.write().insert(kind, Arc::clone(served));
-        Ok(served.objects(&self.client, namespace).get_opt(name).await?)
+        if let kube::Error::Api(status) = &error
+            && status.details.as_ref().is_some_and(|it| it.name == name)
+        {
+            return Ok(None);
+        }
+        // A 404 that does not name the owner only means that this server does not know the path.
+        let dotted = resource.dotted();
+        if resource.is_custom
+            && definitions_api(&self.client).find_metadata(&dotted).await?.is_none()
+        {
+            return Ok(None);
+        }
+        // The next attempt may find the owner in another version.
+        let all = discover_all(&self.client).await?.resources;
+        if let Some(served) = all.into_iter().find(|it| it.dotted() == dotted) {
+            let kind = (served.api.group.clone(), served.api.kind.clone());
+            self.resources.write().insert(kind, served);
+        }
+        Err(error.into())
     }
 
     /// Records a warning event for an invalid owner reference that points outside the object's

@@ -1,12 +1,20 @@
 //! Deletes the objects in a namespace and counts those that remain.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use controller_runtime::api::discovery::{ResourceType, discover, stale_versions};
-use controller_runtime::error::{ignore_not_found, is_not_found, message_of, status_of};
-use kube::api::{DeleteParams, ListParams};
+use controller_runtime::api::Api;
+use controller_runtime::api::discovery::{
+    DiscoveredResources, Metadata, ResourceType, discover_all,
+};
+use controller_runtime::api::paths::field_equals;
+use controller_runtime::error::{Error, message_of, status_of};
+use controller_runtime::objects::ownership::is_being_deleted;
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Namespace;
+use kube::api::{DeleteParams, ListParams, ObjectMeta, Preconditions};
 use kube::{Client, ResourceExt};
+
+use crate::pod_control::CALLS_MAX;
 
 /// The content that remains in a namespace after one deletion pass.
 #[derive(Debug, Default)]
@@ -28,102 +36,126 @@ impl RemainingContents {
     }
 }
 
+/// Reads a namespace from the server. Returns `None` unless the same deletion is still in progress:
+/// the namespace may have been created again, or undeleted with its UID.
+pub(super) async fn read_terminating(
+    client: &Client,
+    namespace: &Namespace,
+) -> kube::Result<Option<Namespace>> {
+    let live = Api::<Namespace>::all(client.clone()).get_opt(&namespace.name_any()).await?;
+    Ok(live.filter(|it| it.uid() == namespace.uid() && is_being_deleted(&it.metadata)))
+}
+
 /// Deletes all content of a namespace. Other resources are deleted only once no pods remain.
-pub(super) async fn delete(client: &Client, namespace: &str) -> RemainingContents {
+pub(super) async fn delete(client: &Client, namespace: &Namespace) -> RemainingContents {
     let mut left = RemainingContents::default();
-    // Order: check for stale API groups both before and after discovery, so that an aggregated
-    // server that goes down or comes back in between is noticed.
-    let before = discovery_failure(client).await;
-    let resources = match discover(client).await {
-        Ok(resources) => resources,
+    let found = match discover_all(client).await {
+        Ok(found) => found,
         Err(error) => {
             left.discovery_error = Some(message_of(&error));
             left.errors.push(message_of(&error));
             return left;
         }
     };
-    left.discovery_error = before.or(discovery_failure(client).await);
-    let deletable = resources.into_iter().filter(|r| r.namespaced && r.supports(&["delete"]));
+    left.discovery_error = describe_gaps(&found);
+    let deletable =
+        found.resources.iter().filter(|r| r.namespaced && r.supports(&["delete", "list"]));
     let (pods, others): (Vec<_>, Vec<_>) =
         deletable.partition(|r| r.api.group.is_empty() && r.api.plural == "pods");
-    for resource in &pods {
+    for resource in pods {
         delete_all(client, namespace, resource, &mut left).await;
     }
     if !left.objects.is_empty() || !left.errors.is_empty() {
         return left;
     }
-    for resource in &others {
+    for resource in others {
         delete_all(client, namespace, resource, &mut left).await;
     }
     left.errors.sort();
     left
 }
 
-/// Returns Kubernetes' error message if discovery is incomplete for some API groups.
-async fn discovery_failure(client: &Client) -> Option<String> {
-    let stale = match stale_versions(client).await {
-        Ok(stale) if stale.is_empty() => return None,
-        Ok(stale) => stale,
-        Err(error) => return Some(message_of(&error)),
-    };
-    let causes = stale.iter().map(|it| format!("{it}: stale GroupVersion discovery: {it}"));
+/// Returns a message if discovery is incomplete. Compat: for stale groups, it is Kubernetes' text.
+fn describe_gaps(found: &DiscoveredResources) -> Option<String> {
+    if found.stale.is_empty() {
+        return found.unloaded.first().map(|first| format!("Discovery is incomplete: {first}"));
+    }
+    let causes = found.stale.iter().map(|it| format!("{it}: stale GroupVersion discovery: {it}"));
     Some(format!(
         "Discovery failed for some groups, {} failing: unable to retrieve the complete list of \
          server APIs: {}",
-        stale.len(),
+        found.stale.len(),
         causes.collect::<Vec<_>>().join(", ")
     ))
 }
 
 async fn delete_all(
     client: &Client,
-    namespace: &str,
-    resource: &Arc<ResourceType>,
+    namespace: &Namespace,
+    resource: &ResourceType,
     left: &mut RemainingContents,
 ) {
     match try_delete_all(client, namespace, resource).await {
         Ok(remaining) => {
-            for object in &remaining {
+            for object in remaining {
                 *left.objects.entry(resource.dotted()).or_default() += 1;
-                for finalizer in object.iter() {
-                    *left.finalizers.entry(finalizer.clone()).or_default() += 1;
+                for finalizer in object.finalizers.into_iter().flatten() {
+                    *left.finalizers.entry(finalizer).or_default() += 1;
                 }
             }
         }
-        // The resource was removed after it was discovered, and its objects were removed with it.
-        Err(error) if is_not_found(&error) => {}
-        Err(error) => left.errors.push(message_of(&error)),
+        // This includes 404. If the resource was really removed, the next discovery shows that.
+        Err(error) => left.errors.push(error.message()),
     }
 }
 
-/// Deletes all objects of one resource in the namespace. Returns the finalizers of each remaining
-/// object.
+/// Deletes all objects of one resource in the namespace, and returns the objects that remain.
 async fn try_delete_all(
     client: &Client,
-    namespace: &str,
+    namespace: &Namespace,
     resource: &ResourceType,
-) -> Result<Vec<Vec<String>>, kube::Error> {
-    if !resource.supports(&["list"]) {
-        return Ok(Vec::new());
+) -> Result<Vec<ObjectMeta>, Error> {
+    let api = resource.objects(client, &namespace.name_any());
+    let mut found = api.list_metadata(&ListParams::default()).await?;
+    if found.is_empty() {
+        return Ok(found);
     }
-    let api = resource.objects(client, namespace);
-    let all = ListParams::default();
-    let found = api.list(&all).await?;
-    if found.items().is_empty() {
-        return Ok(Vec::new());
-    }
-    let params = DeleteParams::background();
-    let at_once = resource.supports(&["deletecollection"])
-        && match api.call(|to| to.delete_collection(&params, &all)).await {
-            Ok(_) => true,
-            Err(error) if status_of(&error) == Some(405) => false,
-            Err(error) => return Err(error),
-        };
-    if !at_once {
-        for object in found.items().iter().filter(|o| o.metadata.deletion_timestamp.is_none()) {
-            ignore_not_found(api.delete(&object.name_any(), &params).await)?;
+    found.retain(|object| object.deletion_grace_period_seconds.unwrap_or(0) == 0);
+    let mut failure = None;
+    for batch in found.chunks(CALLS_MAX) {
+        // Order: a read after the list proves that the listed objects belong to this namespace.
+        if read_terminating(client, namespace).await?.is_none() {
+            return Err(Error::Behind(namespace.name_any()));
+        }
+        let calls: Vec<_> = batch.iter().map(|it| delete_one(&api, resource, it)).collect();
+        let results = join_all(calls).await;
+        let is_stuck = results.iter().all(Result::is_err);
+        failure = failure.or(results.into_iter().find_map(Result::err));
+        if is_stuck {
+            break;
         }
     }
-    let remaining = api.list(&all).await?;
-    Ok(remaining.items().iter().map(|object| object.finalizers().to_vec()).collect())
+    failure.map_or(Ok(()), Err)?;
+    Ok(api.list_metadata(&ListParams::default()).await?)
+}
+
+async fn delete_one(
+    api: &Api<Metadata>,
+    resource: &ResourceType,
+    object: &ObjectMeta,
+) -> kube::Result<()> {
+    let name = object.name.as_deref().unwrap_or_default();
+    let same_object = Preconditions { uid: object.uid.clone(), resource_version: None };
+    let params = DeleteParams::background().preconditions(same_object);
+    // Compat: admission and audit see `deletecollection`, as in Kubernetes. That verb also never
+    // removes an unreadable object, which may have finalizers.
+    if resource.supports(&["deletecollection"]) {
+        let by_name = ListParams::default().fields(&field_equals("metadata.name", name));
+        match api.call(|to| to.delete_collection(&params, &by_name)).await {
+            // An extension server may lack the verb or the selector.
+            Err(error) if matches!(status_of(&error), Some(400 | 404 | 405)) => {}
+            result => return result,
+        }
+    }
+    api.ignore_if_gone(object, api.delete(name, &params).await).await.map(drop)
 }

@@ -3,18 +3,20 @@
 //!
 //! Invariants: the finalizer is removed only after every resource that the server has was checked
 //! and found empty. A resource that could not be checked counts as not empty. Pods are deleted
-//! before any object that they may need.
+//! before any object that they may need. Only objects that were listed while the namespace had its
+//! UID are deleted, each by its own UID, so a late cleanup leaves a successor alone.
 
 mod conditions;
 mod contents;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::api::{Api, body};
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
-use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::controller::{all_synced, on_change, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
@@ -25,10 +27,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use kube::api::PostParams;
 use kube::{Client, Resource, ResourceExt};
+use parking_lot::Mutex;
 use serde_json::json;
+use tokio::time::Instant;
 
 /// The finalizer that keeps a namespace until its content is deleted.
 const FINALIZER: &str = "kubernetes";
+/// The wait before a namespace is emptied, in which all API servers learn of the deletion, and
+/// creations that were already admitted are stored. *Source*: kube-controller-manager 1.37.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// The maximum delay before rechecking a namespace for content whose deletion is not watched.
 const RECHECK_DELAY_MAX: Duration = Duration::from_secs(15);
 
@@ -40,13 +47,12 @@ pub async fn run(context: Context) {
         namespaces: context.informer(),
         pods: context.informer(),
         queue: Queue::new(),
+        first_seen: Mutex::default(),
     });
     if !all_synced!(context, controller.namespaces, controller.pods) {
         return;
     }
-    queue_changes(&controller.namespaces, &controller.queue, |change| {
-        is_being_deleted(change.object().meta())
-    });
+    on_change(&controller.namespaces, &controller, Namespaces::namespace_changed);
     on_change(&controller.pods, &controller, Namespaces::pod_changed);
     reconcile_keys(
         &context,
@@ -64,10 +70,25 @@ struct Namespaces {
     namespaces: Informer<Namespace>,
     pods: Informer<Pod>,
     queue: Queue<ObjectKey>,
+    /// When this process first saw each terminating namespace. The deletion timestamp would not do,
+    /// because it comes from another machine's clock.
+    first_seen: Mutex<HashMap<ObjectKey, Instant>>,
     clock: Clock,
 }
 
 impl Namespaces {
+    fn namespace_changed(&self, change: &Change<Namespace>) {
+        let key = ObjectKey::of(&**change.object());
+        let deletion = |it: &Namespace| (it.uid(), it.metadata.deletion_timestamp.clone());
+        if !matches!(change, Change::Updated { old, new } if deletion(old) == deletion(new)) {
+            self.first_seen.lock().remove(&key);
+        }
+        if is_being_deleted(change.object().meta()) && !matches!(change, Change::Deleted(_)) {
+            self.first_seen.lock().entry(key.clone()).or_insert_with(Instant::now);
+            self.queue.add(key);
+        }
+    }
+
     /// Queues a terminating namespace when its last pod is deleted, because pods are what a
     /// namespace usually waits for.
     fn pod_changed(&self, change: &Change<Pod>) {
@@ -87,12 +108,14 @@ impl Namespaces {
         if !is_being_deleted(namespace.meta()) || !has_finalizer {
             return Ok(None);
         }
-        // The cache may lag behind a namespace that was created again, or undeleted with its UID.
-        let live = Api::<Namespace>::all(self.client.clone()).get_opt(&key.name).await?;
-        if !live.is_some_and(|it| is_being_deleted(it.meta())) {
+        let waited = self.first_seen.lock().get(key).map_or(Duration::ZERO, Instant::elapsed);
+        if waited < GRACE_PERIOD {
+            return Ok(Some(GRACE_PERIOD - waited));
+        }
+        if contents::read_terminating(&self.client, &namespace).await?.is_none() {
             return Ok(None);
         }
-        let left = contents::delete(&self.client, &key.name).await;
+        let left = contents::delete(&self.client, &namespace).await;
         self.write_conditions(&namespace, &left).await?;
         if let Some(first) = left.errors.first() {
             return Err(Error::Object(format!("not all contents were deleted: {first}")));
@@ -111,7 +134,8 @@ impl Namespaces {
             namespace.meta().deletion_timestamp.as_ref().map_or(Timestamp::UNIX_EPOCH, |t| t.0);
         let waited = self.clock.now().duration_since(since).unsigned_abs();
         let least_ms = if self.pods.has_any_in(&namespace.name_any()) { 5000 } else { 250 };
-        (waited / 4).clamp(Duration::from_millis(least_ms), RECHECK_DELAY_MAX)
+        (waited.saturating_sub(GRACE_PERIOD) / 4)
+            .clamp(Duration::from_millis(least_ms), RECHECK_DELAY_MAX)
     }
 
     async fn write_conditions(
@@ -138,15 +162,14 @@ impl Namespaces {
         let api = Api::<Namespace>::all(self.client.clone());
         let name = namespace.name_any();
         // Read the namespace again, because its conditions were just written.
-        let Some(mut live) = api.get_opt(&name).await? else { return Ok(()) };
-        if live.meta().uid != namespace.meta().uid || !is_being_deleted(live.meta()) {
+        let Some(mut live) = contents::read_terminating(&self.client, namespace).await? else {
             return Ok(());
-        }
+        };
         let spec = live.spec.get_or_insert_default();
         spec.finalizers.get_or_insert_default().retain(|f| f != FINALIZER);
         let params = PostParams::default();
         let call = api.call(|to| to.replace_subresource("finalize", &name, &params, body(&live)));
-        ignore_not_found(call.await)?;
+        api.ignore_if_gone(namespace.meta(), call.await).await?;
         Ok(())
     }
 }
@@ -158,11 +181,10 @@ mod tests {
     use controller_runtime::informer::reflector::Update;
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
     use kube::client::Body;
-    use parking_lot::Mutex;
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_stale_cache_does_not_empty_a_namespace_that_exists_again() {
         let live = json!({"metadata": {"name": "shop", "uid": "1"},
             "spec": {"finalizers": [FINALIZER]}});
@@ -180,8 +202,11 @@ mod tests {
             namespaces: Informer::detached(),
             pods: Informer::detached(),
             queue: Queue::new(),
+            first_seen: Mutex::default(),
             clock: Clock::SYSTEM,
         };
+        controller.namespace_changed(&Change::Added(Arc::new(cached.clone())));
+        tokio::time::advance(GRACE_PERIOD).await;
         controller.namespaces.apply(Update::Applied(cached));
         let result = controller.reconcile(&ObjectKey::new("", "shop")).await;
         assert_eq!(*requests.lock(), ["GET /api/v1/namespaces/shop"]);
