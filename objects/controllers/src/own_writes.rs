@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use controller_runtime::key::ObjectKey;
 use kube::Resource;
+use kube::api::ObjectMeta;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -27,8 +28,9 @@ pub(crate) struct OwnWrites {
 /// The resource version and time of the last write to each object.
 type Writes = HashMap<ObjectKey, (u64, Instant)>;
 
-fn version<K: Resource>(object: &K) -> u64 {
-    let version = object.meta().resource_version.as_deref();
+/// Returns an object's resource version as a number, or 0 if it is not a number.
+pub(crate) fn version_of(object: &ObjectMeta) -> u64 {
+    let version = object.resource_version.as_deref();
     version.and_then(|v| v.parse().ok()).unwrap_or_default()
 }
 
@@ -37,7 +39,7 @@ impl OwnWrites {
     pub(crate) fn wrote<K: Resource>(&self, on_behalf_of: &ObjectKey, object: &K) {
         let mut by_key = self.by_key.lock();
         let writes = by_key.entry(on_behalf_of.clone()).or_default();
-        writes.insert(ObjectKey::of(object), (version(object), Instant::now()));
+        writes.insert(ObjectKey::of(object), (version_of(object.meta()), Instant::now()));
     }
 
     /// Returns the key of an object whose write the cache does not show yet, if any. `get_cached`
@@ -51,7 +53,7 @@ impl OwnWrites {
         let writes = by_key.get_mut(on_behalf_of)?;
         writes.retain(|key, (wrote, at)| {
             at.elapsed() < UNSEEN_WRITE_TIMEOUT
-                && get_cached(key).is_none_or(|seen| version(&*seen) < *wrote)
+                && get_cached(key).is_none_or(|seen| version_of(seen.meta()) < *wrote)
         });
         let unseen = writes.keys().next().cloned();
         if unseen.is_none() {

@@ -2,17 +2,19 @@
 //! of each ResourceQuota.
 //!
 //! The API server charges a quota when an object is created. This controller recounts when an
-//! object is removed, when the quota changes, and periodically.
+//! object comes or goes, when the quota changes, and periodically.
 //!
 //! Invariants: a status is written only if the quota still has the version from which the status
-//! was computed, so no charge is lost. A charge is kept while its object is not in the cache yet.
+//! was computed, so no charge is lost. The usage falls only by what objects have released, or by
+//! an overdue surplus (`charges`) after a list from the server has confirmed the caches.
 //!
-//! *Source*: kube-controller-manager 1.37, for what is counted and when.
+//! *Source*: kube-controller-manager 1.37, for what is counted.
 
 mod charges;
 mod ledger;
 mod object_counts;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ use controller_runtime::api::{Api, parse};
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, every, on_change, reconcile_keys};
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::error::{Error, ReconcileResult, status_of};
 use controller_runtime::informer::{Change, Informer, InformerKind};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::queue::Queue;
@@ -28,25 +30,33 @@ use futures::FutureExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
 use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
-use kube::api::PostParams;
+use kube::api::{ListParams, ObjectMeta, PostParams};
 use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Value, json};
 use values::quantity::Quantity;
 use values::usage::{Amounts, QuotaMeasure, charged_to_pod, pod_of_claim};
 
-use charges::{RecentCharges, UNTIL_SEEN};
+use crate::own_writes::version_of;
+use charges::QuotaCharges;
 use ledger::UsageLedger;
 use object_counts::ObjectCounts;
 
 /// The minimum interval between two recounts of a quota. It batches changes, because the objects of
 /// a namespace tend to change together.
 const PACE: Duration = Duration::from_millis(200);
+/// The delay of the recount after a charge or a new object. By then the caches usually show both.
+const GROWTH_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs the resource quota controller until shutdown. It recounts all quotas after each
 /// `recount_period`, unless that is 0.
 pub async fn run(context: Context, recount_period: Duration) {
-    let wake = QuotaWaker { quotas: context.informer(), queue: Queue::paced(PACE) };
+    let wake = QuotaWaker {
+        quotas: context.informer(),
+        queue: Queue::paced(PACE),
+        charges: Arc::default(),
+    };
     let controller = Arc::new(QuotaCounter {
         clock: context.clock,
         client: context.client.clone(),
@@ -57,7 +67,6 @@ pub async fn run(context: Context, recount_period: Duration) {
         device_claims: context.informer(),
         device_classes: context.informer(),
         numbers: ObjectCounts::new(context.clone(), wake.clone()),
-        recent: RecentCharges::default(),
     });
     if !all_synced!(
         context,
@@ -69,12 +78,15 @@ pub async fn run(context: Context, recount_period: Duration) {
         return;
     }
     on_change(&wake.quotas, &controller, QuotaCounter::quota_changed);
-    wake.follow(&controller.pods.objects, pod_uses_less);
-    wake.follow(&controller.services.objects, |old, new| old.spec != new.spec);
-    wake.follow(&controller.claims.objects, |old, new| {
+    wake.follow(&controller.pods.objects, core_measure::<Pod>, pod_uses_less);
+    wake.follow(&controller.services.objects, core_measure::<Service>, |old, new| {
+        old.spec != new.spec
+    });
+    wake.follow(&controller.claims.objects, core_measure::<PersistentVolumeClaim>, |old, new| {
         old.spec != new.spec || old.status != new.status
     });
-    wake.follow(&controller.device_claims, |_, _| false);
+    let classes = controller.device_classes.clone();
+    wake.follow(&controller.device_claims, move || Some(device_measure(&classes)), |_, _| false);
     on_change(&controller.device_classes, &controller, |it, _| it.wake.all());
 
     let recount = async {
@@ -98,6 +110,7 @@ pub async fn run(context: Context, recount_period: Duration) {
 struct QuotaWaker {
     quotas: Informer<ResourceQuota>,
     queue: Queue<ObjectKey>,
+    charges: Arc<Mutex<HashMap<ObjectKey, QuotaCharges>>>,
 }
 
 impl QuotaWaker {
@@ -105,35 +118,68 @@ impl QuotaWaker {
         self.quotas.list().iter().for_each(|quota| self.queue.add(ObjectKey::of(&**quota)));
     }
 
-    fn namespace(&self, namespace: &str) {
-        let quotas = self.quotas.in_namespace(namespace);
-        quotas.iter().for_each(|quota| self.queue.add(ObjectKey::of(&**quota)));
+    fn with_charges<T>(&self, quota: &ObjectKey, edit: impl FnOnce(&mut QuotaCharges) -> T) -> T {
+        edit(self.charges.lock().entry(quota.clone()).or_default())
     }
 
-    /// Queues the quotas of a namespace whenever one of these objects in it is deleted or may use
-    /// less.
-    fn follow<K: InformerKind>(
+    fn object_added(&self, namespace: &str) {
+        for quota in self.quotas.in_namespace(namespace) {
+            self.queue.add_batched(ObjectKey::of(&*quota), GROWTH_DELAY);
+        }
+    }
+
+    /// Queues the quotas of a namespace, with the amounts that `released` returns for their specs.
+    fn release(&self, namespace: &str, released: impl Fn(&Value) -> Amounts) {
+        for quota in self.quotas.in_namespace(namespace) {
+            let (key, spec) = (ObjectKey::of(&*quota), json(&quota.spec));
+            let amounts = released(&spec).only(|name| !spec["hard"][name].is_null());
+            self.with_charges(&key, |it| it.released.add(&amounts));
+            self.queue.add(key);
+        }
+    }
+
+    /// Queues the quotas of a namespace whenever one of these objects in it is added or deleted, or
+    /// may use less.
+    fn follow<K: InformerKind + Serialize>(
         &self,
         objects: &Informer<K>,
-        uses_less: impl Fn(&K, &K) -> bool + Send + Sync + 'static,
+        measure: impl Fn() -> Option<QuotaMeasure> + Send + Sync + 'static,
+        uses_less: fn(&K, &K) -> bool,
     ) {
         on_change(objects, &Arc::new(self.clone()), move |wake, change| {
             let namespace = change.object().meta().namespace.as_deref().unwrap_or_default();
             if !wake.quotas.has_any_in(namespace) {
                 return;
             }
-            let is_less = match change {
-                Change::Added(_) => false,
-                Change::Deleted(_) => true,
-                Change::Updated { old, new } => {
-                    old.meta().uid != new.meta().uid || uses_less(old, new)
+            let (old, new) = match change {
+                Change::Added(_) => return wake.object_added(namespace),
+                Change::Deleted(old) => (json(&**old), None),
+                Change::Updated { old, new } if old.uid() != new.uid() => (json(&**old), None),
+                Change::Updated { old, new } if uses_less(old, new) => {
+                    (json(&**old), Some(json(&**new)))
                 }
+                Change::Updated { .. } => return,
             };
-            if is_less {
-                wake.namespace(namespace);
-            }
+            let Some(measure) = measure() else { return };
+            wake.release(namespace, |spec| {
+                // No event marks the end of a pod's grace period, so the pod still has its charge.
+                let usage = |object: &Value| {
+                    let is_in_scope = measure.is_in_scope(spec, object);
+                    let usage = measure.usage(object, Timestamp::UNIX_EPOCH);
+                    usage.only(|name| is_in_scope && measure.matches_name(name))
+                };
+                usage(&old).growth_from(&new.as_ref().map(usage).unwrap_or_default())
+            });
         });
     }
+}
+
+fn core_measure<K: InformerKind>() -> Option<QuotaMeasure> {
+    QuotaMeasure::for_resource("", &K::plural(&()))
+}
+
+fn device_measure(classes: &Informer<DeviceClass>) -> QuotaMeasure {
+    QuotaMeasure::for_devices(&Vec::from_iter(classes.list().iter().map(|class| json(&**class))))
 }
 
 /// Returns whether a pod update may free resources or move the pod to a different quota scope.
@@ -150,6 +196,7 @@ fn pod_uses_less(old: &Pod, new: &Pod) -> bool {
         reported.collect::<Vec<_>>()
     };
     is_over(old) != is_over(new)
+        || old.metadata.generation != new.metadata.generation
         || deadline(old).is_some() != deadline(new).is_some()
         || resources(old) != resources(new)
 }
@@ -163,23 +210,25 @@ struct QuotaCounter {
     device_claims: Informer<ResourceClaim>,
     device_classes: Informer<DeviceClass>,
     numbers: ObjectCounts,
-    recent: RecentCharges,
     clock: Clock,
 }
 
 impl QuotaCounter {
     fn quota_changed(&self, change: &Change<ResourceQuota>) {
         let key = ObjectKey::of(&**change.object());
-        let Change::Updated { old, new } = change else { return self.wake.queue.add(key) };
-        if old.spec != new.spec {
-            self.wake.queue.add(key.clone());
-        }
-        let used = |quota: &ResourceQuota| Amounts::from_json(&json(&quota.status)["used"]);
-        let (before, now) = (used(old), used(new));
-        // Order: schedule another recount for the time by which the charged object must be in the
-        // cache.
-        if before != now && self.recent.record(&key, now.growth_from(&before)) {
-            self.wake.queue.add_after(key, UNTIL_SEEN);
+        match change {
+            Change::Updated { old, new } if old.uid() == new.uid() => {
+                let used = |quota: &ResourceQuota| quota.status.as_ref()?.used.clone();
+                if old.spec != new.spec {
+                    self.wake.queue.add(key);
+                } else if used(old) != used(new) {
+                    self.wake.queue.add_batched(key, GROWTH_DELAY);
+                }
+            }
+            _ => {
+                self.wake.charges.lock().remove(&key);
+                self.wake.queue.add(key);
+            }
         }
     }
 
@@ -188,21 +237,82 @@ impl QuotaCounter {
             self.pods.forget(key);
             self.services.forget(key);
             self.claims.forget(key);
+            self.wake.charges.lock().remove(key);
             return Ok(None);
         };
         let (spec, status) = (json(&quota.spec), json(&quota.status));
         let hard = Amounts::from_json(&spec["hard"]);
         let reported = Amounts::from_json(&status["used"]);
+        let leaked = self.find_leak(key).await;
+        // Order: read the releases before counting, so that the count lacks their objects.
+        let released = self.wake.with_charges(key, |it| it.released.clone());
         let counted = self.count(key, &spec, &hard).await?;
-        // Order: read the recent charges after the quota, so that they include every charge in that
-        // copy of the quota.
-        let recent = self.recent.total(key);
-        let mut used = reported.only(|name| hard.get(name).is_some());
-        charges::apply_recount(&mut used, &counted, recent.as_ref().unwrap_or(&Amounts::default()));
-        if used != reported || Amounts::from_json(&status["hard"]) != hard {
-            self.write_status(&quota, &hard, &used).await?;
+        let mut charged = reported.only(|name| hard.get(name).is_some());
+        charged.reduce(&released);
+        let surplus = charged.growth_from(&counted).only(|name| counted.get(name).is_some());
+        let recheck = self.wake.with_charges(key, |it| it.record_surplus(surplus));
+        charged.reduce(&leaked);
+        let mut used = counted;
+        used.raise_to(&charged);
+        // A release is always written, because this copy of the quota may still lack its charge.
+        if used == reported && released.is_empty() && Amounts::from_json(&status["hard"]) == hard {
+            return Ok(recheck);
         }
-        Ok(recent.map(|_| UNTIL_SEEN))
+        let written = self.write_status(&quota, &hard, &used).await;
+        // A write with an unknown outcome counts as stored, so that nothing is subtracted twice.
+        if !written.as_ref().is_err_and(|error| matches!(status_of(error), Some(400..500))) {
+            self.wake.with_charges(key, |it| {
+                it.released = it.released.growth_from(&released);
+                it.surplus.take_if(|_| !leaked.is_empty());
+            });
+        }
+        let api = Api::<ResourceQuota>::namespaced(self.client.clone(), &key.namespace);
+        api.ignore_if_gone(&quota.metadata, written).await?;
+        Ok(recheck)
+    }
+
+    /// Returns the part of a quota's overdue surplus for which the server has no objects.
+    async fn find_leak(&self, quota: &ObjectKey) -> Amounts {
+        let Some(mut leak) = self.wake.with_charges(quota, QuotaCharges::poll_overdue) else {
+            return Amounts::default();
+        };
+        let namespace = &quota.namespace;
+        let claims = core_measure::<PersistentVolumeClaim>();
+        let devices = device_measure(&self.device_classes);
+        self.confirm(&mut leak, namespace, &self.pods.objects, core_measure::<Pod>()).await;
+        self.confirm(&mut leak, namespace, &self.services.objects, core_measure::<Service>()).await;
+        self.confirm(&mut leak, namespace, &self.claims.objects, claims).await;
+        self.confirm(&mut leak, namespace, &self.device_claims, Some(devices)).await;
+        for name in Vec::from_iter(leak.names().map(str::to_owned)) {
+            if self.numbers.may_lag(&name, namespace).await {
+                leak = leak.only(|other| other != name);
+            }
+        }
+        leak
+    }
+
+    /// Removes the resources of one kind from `leak`, unless its cache has all stored objects.
+    async fn confirm<K: InformerKind>(
+        &self,
+        leak: &mut Amounts,
+        namespace: &str,
+        cache: &Informer<K>,
+        measure: Option<QuotaMeasure>,
+    ) {
+        let others = leak.only(|name| !measure.as_ref().is_some_and(|it| it.matches_name(name)));
+        if others == *leak {
+            return;
+        }
+        let api = Api::<K>::namespaced(self.client.clone(), namespace);
+        let stored = api.list_metadata(&ListParams::default()).await;
+        let is_cached = |live: &ObjectMeta| {
+            let cached =
+                cache.get(&ObjectKey::new(namespace, live.name.as_deref().unwrap_or_default()));
+            cached.is_some_and(|it| version_of(it.meta()) >= version_of(live))
+        };
+        if !stored.is_ok_and(|all| all.iter().all(is_cached)) {
+            *leak = others;
+        }
     }
 
     /// Counts the usage of the resources that a quota limits. Resources whose usage is not known
@@ -239,9 +349,7 @@ impl QuotaCounter {
     /// Counts the devices that ResourceClaims use. Only quotas that limit devices wait for these
     /// informers, because older API servers do not serve these kinds.
     fn count_devices(&self, recount: &QuotaRecount<'_>) -> Result<Amounts, Error> {
-        let classes: Vec<_> =
-            self.device_classes.list().iter().map(|class| json(&**class)).collect();
-        let measure = QuotaMeasure::for_devices(&classes);
+        let measure = device_measure(&self.device_classes);
         let limited = recount.hard.names().filter(|name| measure.matches_name(name));
         let mut used: Amounts = limited.map(|name| (name.to_owned(), Quantity::from(0))).collect();
         if used.is_empty() || !measure.is_in_scope(recount.spec, &Value::Null) {
@@ -269,15 +377,14 @@ impl QuotaCounter {
         quota: &ResourceQuota,
         hard: &Amounts,
         used: &Amounts,
-    ) -> Result<(), Error> {
+    ) -> kube::Result<()> {
         let status = json!({"hard": hard.to_json(), "used": used.to_json()});
         let status = parse(&status.to_string())?;
         let new = ResourceQuota { status: Some(status), ..quota.clone() };
         let namespace = quota.namespace().unwrap_or_default();
         let api = Api::<ResourceQuota>::namespaced(self.client.clone(), &namespace);
         let params = PostParams::default();
-        ignore_not_found(api.replace_status(&quota.name_any(), &params, &new).await)?;
-        Ok(())
+        api.replace_status(&quota.name_any(), &params, &new).await.map(drop)
     }
 }
 

@@ -12,10 +12,12 @@ use controller_runtime::context::Context;
 use controller_runtime::error::Error;
 use controller_runtime::informer::reflector::{self, Update};
 use controller_runtime::key::ObjectKey;
-use kube::api::WatchParams;
+use kube::api::{ListParams, WatchParams};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
+use values::quantity::Quantity;
+use values::usage::{Amounts, QuotaMeasure};
 
 use super::QuotaWaker;
 
@@ -43,7 +45,7 @@ enum CountedResource {
 }
 
 struct CountingWatch {
-    version: String,
+    resource: Arc<ResourceType>,
     began: Instant,
     /// When discovery last confirmed the version.
     confirmed: Instant,
@@ -68,20 +70,21 @@ impl ObjectCounts {
         served: &mut Option<ServedResources>,
     ) -> Result<Option<u32>, Error> {
         let dotted = format!("{resource}.{group}");
-        let count = |watch: &CountingWatch| match watch.names.lock().count(namespace) {
-            None if watch.began.elapsed() < LIST_TIMEOUT => {
-                Err(Error::Behind(format!("{dotted} is being listed")))
+        let count = |watch: &CountingWatch| {
+            let count = watch.names.lock().count(namespace);
+            if count.is_none() && watch.began.elapsed() < LIST_TIMEOUT {
+                return Err(Error::Behind(format!("{dotted} is being listed")));
             }
-            count => Ok(count),
+            Ok(count)
         };
-        match self.resources.lock().get(&dotted) {
-            Some(CountedResource::Watched(watch))
-                if !group.contains('.') || watch.confirmed.elapsed() < REDISCOVERY =>
-            {
-                return count(watch);
-            }
-            Some(CountedResource::Missing(at)) if at.elapsed() < REDISCOVERY => return Ok(None),
-            _ => {}
+        let known = self.resources.lock().get(&dotted).and_then(|known| match known {
+            CountedResource::Watched(watch) => (!group.contains('.')
+                || watch.confirmed.elapsed() < REDISCOVERY)
+                .then(|| count(watch)),
+            CountedResource::Missing(at) => (at.elapsed() < REDISCOVERY).then_some(Ok(None)),
+        });
+        if let Some(known) = known {
+            return known;
         }
         if served.is_none() {
             let all = discover(&self.context.client).await?;
@@ -95,7 +98,7 @@ impl ObjectCounts {
         let (mut resources, now) = (self.resources.lock(), Instant::now());
         match (resources.get_mut(&dotted), found) {
             (Some(CountedResource::Watched(watch)), _)
-                if found.is_none_or(|it| it.api.version == watch.version) =>
+                if found.is_none_or(|it| it.api.version == watch.resource.api.version) =>
             {
                 watch.confirmed = now;
                 count(watch)
@@ -113,7 +116,24 @@ impl ObjectCounts {
         }
     }
 
-    fn watch(&self, resource: &ResourceType) -> CountingWatch {
+    /// Returns whether the server may have objects that the count for this name in a quota lacks.
+    pub(super) async fn may_lag(&self, name: &str, namespace: &str) -> bool {
+        let Some((group, plural)) = QuotaMeasure::counted_resource(name) else { return false };
+        let dotted = format!("{plural}.{group}");
+        let watched = self.resources.lock().get(&dotted).and_then(|known| match known {
+            CountedResource::Watched(watch) => Some((watch.resource.clone(), watch.names.clone())),
+            CountedResource::Missing(_) => None,
+        });
+        let Some((resource, names)) = watched else { return false };
+        let api = resource.objects(&self.context.client, namespace);
+        let Ok(stored) = api.list_metadata(&ListParams::default()).await else { return true };
+        let names = names.lock();
+        let known = names.by_namespace.get(namespace);
+        stored.iter().flat_map(|it| &it.name).any(|name| known.is_none_or(|it| !it.contains(name)))
+    }
+
+    fn watch(&self, resource: &Arc<ResourceType>) -> CountingWatch {
+        let measure = QuotaMeasure::for_resource(&resource.api.group, &resource.api.plural);
         let names = Arc::<Mutex<ObjectNames>>::default();
         let (to, wake) = (names.clone(), self.wake.clone());
         let api = resource.objects(&self.context.client, "");
@@ -122,21 +142,34 @@ impl ObjectCounts {
             let to_wake = to.lock().apply(update);
             match to_wake {
                 QuotasToWake::None => {}
-                QuotasToWake::OfNamespace(namespace) => wake.namespace(&namespace),
+                QuotasToWake::Added(namespace) => wake.object_added(&namespace),
+                QuotasToWake::Deleted(namespace) => wake.release(&namespace, |spec| {
+                    let hard = Amounts::from_json(&spec["hard"]);
+                    let own =
+                        hard.names().filter(|name| measure.iter().any(|it| it.matches_name(name)));
+                    own.map(|name| (name.to_owned(), Quantity::from(1))).collect()
+                }),
                 QuotasToWake::All => wake.all(),
             }
         });
         self.context.spawn(follow);
-        let (version, began) = (resource.api.version.clone(), Instant::now());
-        CountingWatch { version, began, confirmed: began, names, _stop: stop.drop_guard() }
+        let began = Instant::now();
+        CountingWatch {
+            resource: resource.clone(),
+            began,
+            confirmed: began,
+            names,
+            _stop: stop.drop_guard(),
+        }
     }
 }
 
-/// The quotas to recount because a change may have freed some of their usage.
+/// The quotas to recount after a change. Two variants name the namespace of the object.
 #[derive(Debug, PartialEq, Eq)]
 enum QuotasToWake {
     None,
-    OfNamespace(String),
+    Added(String),
+    Deleted(String),
     All,
 }
 
@@ -155,10 +188,10 @@ impl ObjectNames {
 
     fn apply(&mut self, update: Update<Metadata>) -> QuotasToWake {
         match update {
-            Update::Applied(object) => {
-                self.insert(&object);
-                QuotasToWake::None
+            Update::Applied(object) if self.insert(&object) => {
+                QuotasToWake::Added(key(&object).namespace)
             }
+            Update::Applied(_) => QuotasToWake::None,
             Update::Deleted(object) => {
                 let ObjectKey { namespace, name } = key(&object);
                 if let Some(names) = self.by_namespace.get_mut(&namespace) {
@@ -167,20 +200,23 @@ impl ObjectNames {
                         self.by_namespace.remove(&namespace);
                     }
                 }
-                QuotasToWake::OfNamespace(namespace)
+                QuotasToWake::Deleted(namespace)
             }
             Update::Restarted(state) => {
                 self.by_namespace.clear();
-                state.iter().for_each(|object| self.insert(object));
+                for object in &state {
+                    self.insert(object);
+                }
                 self.is_synced = true;
                 QuotasToWake::All
             }
         }
     }
 
-    fn insert(&mut self, object: &Metadata) {
+    /// Returns whether the object is new.
+    fn insert(&mut self, object: &Metadata) -> bool {
         let ObjectKey { namespace, name } = key(object);
-        self.by_namespace.entry(namespace).or_default().insert(name);
+        self.by_namespace.entry(namespace).or_default().insert(name)
     }
 }
 
@@ -216,7 +252,7 @@ mod tests {
         );
         assert_eq!(
             names.apply(Update::Deleted(object("a", "x"))),
-            QuotasToWake::OfNamespace("a".to_owned())
+            QuotasToWake::Deleted("a".to_owned())
         );
         assert_eq!(names.count("a"), Some(1));
     }
