@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use controller_runtime::api::Api;
+use controller_runtime::api::{Api, requests};
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
-use controller_runtime::error::{Error, ReconcileResult, ignore_not_found, is_conflict};
+use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
 use controller_runtime::informer::{Change, Informer};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::secrets::is_token;
@@ -20,7 +20,6 @@ use futures::FutureExt as _;
 use futures::future::{OptionFuture, join};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Secret, ServiceAccount};
-use kube::api::{DeleteParams, Preconditions};
 use kube::{Client, ResourceExt};
 use serde_json::{Value, json};
 
@@ -95,15 +94,14 @@ impl TokenSecretController {
             self.remove_references(key).await?;
             return Ok(None);
         };
+        // Another Secret may have taken the name since the key was queued.
+        if !is_token(&secret) {
+            return Ok(None);
+        }
         let api = Api::<Secret>::namespaced(self.client.clone(), &key.namespace);
         let Some(account) = self.account(&secret, &key.namespace).await? else {
-            let preconditions = Preconditions { uid: secret.uid(), resource_version: None };
-            let params = DeleteParams::default().preconditions(preconditions);
-            return match ignore_not_found(api.delete(&key.name, &params).await) {
-                // The conflict means that another Secret has taken this name in the meantime.
-                Err(error) if is_conflict(&error) => Ok(None),
-                other => Ok(other.map(|_| None)?),
-            };
+            requests::delete(&self.client, &*secret).await?;
+            return Ok(None);
         };
         let wanted = self.missing_data(&secret, &account)?;
         if wanted.as_object().is_some_and(|data| data.is_empty()) {
@@ -117,11 +115,9 @@ impl TokenSecretController {
             },
             "data": wanted,
         });
-        match ignore_not_found(api.update_fields(&key.name, None, &fields).await) {
-            // The conflicting change will trigger another reconciliation of the Secret.
-            Err(error) if is_conflict(&error) => Ok(None),
-            other => Ok(other.map(|_| None)?),
-        }
+        let written = api.update_fields(&key.name, None, &fields).await;
+        api.ignore_if_gone(&secret.metadata, written).await?;
+        Ok(None)
     }
 
     /// Returns the ServiceAccount that a Secret refers to, if it exists.

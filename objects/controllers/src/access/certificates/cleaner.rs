@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use controller_runtime::api::Api;
+use controller_runtime::api::requests::delete;
 use controller_runtime::context::Context;
 use controller_runtime::controller::all_synced;
-use controller_runtime::error::ignore_not_found;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
-use kube::api::DeleteParams;
 
 use super::{conditions, is_issued};
 
@@ -28,7 +26,6 @@ pub async fn run(context: Context) {
     if !all_synced!(context, requests) {
         return;
     }
-    let api = Api::<CertificateSigningRequest>::all(context.client.clone());
     let mut ticker = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
@@ -38,8 +35,7 @@ pub async fn run(context: Context) {
         let now = context.clock.now();
         for request in requests.list().into_iter().filter(|request| is_expired(request, now)) {
             let name = request.name_any();
-            let deleted = ignore_not_found(api.delete(&name, &DeleteParams::default()).await);
-            if let Err(error) = deleted {
+            if let Err(error) = delete(&context.client, &*request).await {
                 tracing::warn!(name, %error, "failed to delete an old certificate request");
             }
         }

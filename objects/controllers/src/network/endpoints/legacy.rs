@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
 use controller_runtime::api::requests::{create, delete, update};
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, queue_all, queue_changes, reconcile_keys};
@@ -85,6 +86,10 @@ impl EndpointsPublisher {
             // Delete the Endpoints here. They have no owner reference, so the garbage collector
             // does not delete them.
             if let Some(old) = old {
+                let services = Api::<Service>::namespaced(self.client.clone(), &key.namespace);
+                if services.get_opt(&key.name).await?.is_some() {
+                    return Err(Error::Behind(key.to_string()));
+                }
                 delete(&self.client, &*old).await?;
             }
             return Ok(None);

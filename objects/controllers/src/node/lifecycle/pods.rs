@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use controller_runtime::api::Api;
-use controller_runtime::error::{Error, ignore_not_found};
+use controller_runtime::error::Error;
 use controller_runtime::objects::pods;
 use controller_runtime::recorder::Recorder;
 use jiff::Timestamp;
@@ -36,13 +36,14 @@ pub(super) async fn mark_not_ready(
             "lastTransitionTime": values::time::text(now),
         });
         let patch = Patch::Strategic(json!({
-            "metadata": { "uid": pod.uid() },
+            // A newer status may come from a kubelet that is back.
+            "metadata": { "uid": pod.uid(), "resourceVersion": pod.resource_version() },
             "status": { "conditions": [condition] },
         }));
         let api = Api::<Pod>::namespaced(client.clone(), &pod.namespace().unwrap_or_default());
         let patched = api.patch_status(&pod.name_any(), &PatchParams::default(), &patch).await;
-        match ignore_not_found(patched) {
-            Ok(Some(_)) => recorder.warning(&***pod, REASON, MESSAGE),
+        match api.ignore_if_gone(&pod.metadata, patched.map(drop)).await {
+            Ok(Some(())) => recorder.warning(&***pod, REASON, MESSAGE),
             Ok(None) => {}
             Err(error) => failures.push(error),
         }

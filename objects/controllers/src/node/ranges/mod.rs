@@ -95,7 +95,9 @@ impl NodeRanges {
             return Err(Error::Object("--cluster-cidr has no free range left".to_owned()));
         };
         let texts: Vec<_> = ranges.iter().map(IpRange::to_string).collect();
-        let change = json!({"spec": {"podCIDR": texts.first(), "podCIDRs": texts}});
+        // A successor must not get these ranges, because this node's deletion frees them.
+        let spec = json!({"podCIDR": texts.first(), "podCIDRs": texts});
+        let change = json!({"metadata": {"uid": node.uid()}, "spec": spec});
         patch(&self.client, &*node, change)
             .await
             .inspect_err(|_| report("CIDRAssignmentFailed"))?;

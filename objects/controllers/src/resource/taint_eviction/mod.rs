@@ -10,6 +10,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
 use controller_runtime::api::disrupt::delete_with_condition;
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
@@ -140,6 +141,11 @@ impl DeviceEviction {
         let left = due.duration_since(self.clock.now());
         if left.is_positive() {
             return Ok(Some(left.unsigned_abs().min(WAIT_MAX)));
+        }
+        // A pod that is already being deleted must not be reported as disrupted.
+        let live = Api::<Pod>::namespaced(self.client.clone(), &key.namespace).get_opt(&key.name);
+        if live.await?.is_none_or(|it| it.uid() != pod.uid() || is_being_deleted(&it.metadata)) {
+            return Ok(None);
         }
         self.recorder.normal(&**pod, EVENT, "Marking for deletion");
         let cause = json!({

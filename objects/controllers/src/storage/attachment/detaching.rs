@@ -9,10 +9,12 @@ use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
+use kube::ResourceExt;
 use kube::api::DeleteParams;
 use tokio::time::Instant;
 
 use super::{DiskAttacher, DiskDemand, DiskId, DiskStage, NodeDisks};
+use crate::storage::pod_claims::has_stopped;
 
 /// How long to wait for a node that is not ready to unmount a disk before forcing the detach.
 /// *Source*: kube-controller-manager 1.37.
@@ -30,7 +32,15 @@ impl DiskAttacher {
         let mut ready = Vec::new();
         for (id, state) in disks.iter_mut().filter(|(_, it)| it.stage != DiskStage::Detaching) {
             state.is_mounted = node.map_or(state.is_mounted, |node| is_mounted(node, id));
-            if demands.contains_key(id) {
+            if let Some(demand) = demands.get(id) {
+                state.users =
+                    demand.pods.iter().map(|it| (ObjectKey::of(&**it), it.uid())).collect();
+            }
+            // A pod keeps its disk even if its claim or volume has been removed by force.
+            let is_used = state.users.iter().any(|(pod, uid)| {
+                self.pods.get(pod).is_some_and(|pod| pod.metadata.uid == *uid && !has_stopped(&pod))
+            });
+            if is_used && self.needs_attachment(id) {
                 state.unused_since = None;
                 continue;
             }

@@ -100,11 +100,13 @@ struct DiskState {
     /// Whether the node last reported the disk as mounted. This value is used after the node is
     /// deleted.
     is_mounted: bool,
+    /// The keys and UIDs of the pods that last needed the disk.
+    users: Vec<(ObjectKey, Option<String>)>,
 }
 
 impl DiskState {
     fn new(stage: DiskStage) -> Self {
-        Self { stage, unused_since: None, is_mounted: false }
+        Self { stage, unused_since: None, is_mounted: false, users: Vec::new() }
     }
 }
 
@@ -215,6 +217,11 @@ impl DiskAttacher {
         let leaving = self.ready_to_detach(key, node.as_deref(), &demands, disks);
         if let Some(node) = node.filter(|_| !disks.is_empty()) {
             self.publish(&node, disks, &leaving).await?;
+        } else if !leaving.is_empty()
+            && Api::<Node>::all(self.client.clone()).get_opt(&key.name).await?.is_some()
+        {
+            // The node has registered again, and may have mounted the disks.
+            return Err(Error::Behind(key.to_string()));
         }
         result.and(self.detach(&key.name, &leaving, disks).await).map(|()| None)
     }
@@ -240,9 +247,12 @@ impl DiskAttacher {
         }
         let volume = self.volumes.get(&claim.volume_key()?).filter(|it| it.is_bound_to(&claim))?;
         let disk = AttachableDisk::from_persistent_volume(&volume)?;
-        let driver =
-            disk.id.csi().and_then(|(name, _)| self.drivers.get(&ObjectKey::new("", name)));
-        driver.is_none_or(|driver| driver.spec.attach_required != Some(false)).then_some(disk)
+        self.needs_attachment(&disk.id).then_some(disk)
+    }
+
+    fn needs_attachment(&self, disk: &DiskId) -> bool {
+        let driver = disk.csi().and_then(|(name, _)| self.drivers.get(&ObjectKey::new("", name)));
+        driver.is_none_or(|driver| driver.spec.attach_required != Some(false))
     }
 
     /// Publishes the disks that the kubelet may mount in the node's status. Always writes before a

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::api::Api;
 use controller_runtime::api::requests::{delete, patch, update};
 use controller_runtime::error::{Error, ReconcileResult};
 use controller_runtime::key::ObjectKey;
@@ -40,7 +41,14 @@ impl FolderProvisioner {
         };
         let outcome = task_on(&node, key).and_then(|text| text.strip_prefix(task));
         match outcome.map(|text| text.trim_start_matches(": ")) {
-            None => self.set_task(&node, key, Some(task)).await?,
+            None => {
+                // The volume may have been bound again, or its policy changed to Retain.
+                let live = Api::<PersistentVolume>::all(self.client.clone()).get_opt(&key.name);
+                if live.await?.as_ref().and_then(task_for) != Some(task) {
+                    return Err(Error::Behind(key.to_string()));
+                }
+                self.set_task(&node, key, Some(task)).await?;
+            }
             Some("") => {}
             Some(DONE) if task == CREATE => {
                 volume.annotations_mut().remove(PENDING);
