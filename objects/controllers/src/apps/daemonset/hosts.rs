@@ -42,7 +42,8 @@ impl DaemonHosts {
     }
 
     pub(super) fn add(&self, set: &ObjectKey, node: &Node) {
-        if let Some((_, names)) = self.0.lock().get_mut(set) {
+        let mut sets = self.0.lock();
+        if let Some((_, names)) = sets.get_mut(set) {
             names.insert(node.name_any());
         }
     }

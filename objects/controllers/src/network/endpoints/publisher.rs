@@ -153,7 +153,10 @@ impl SlicePublisher {
             if self.with_balance.lock().remove(&key) {
                 warn("Topology Aware Hints has been disabled");
             }
-        } else if let Err(cause) = self.zones.lock().balance(&mut ready) {
+            return;
+        }
+        let balanced = self.zones.lock().balance(&mut ready);
+        if let Err(cause) = balanced {
             self.with_balance.lock().remove(&key);
             warn(&cause.to_string());
         } else if self.with_balance.lock().insert(key) {

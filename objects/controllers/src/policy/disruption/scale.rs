@@ -156,10 +156,11 @@ impl PodOwners {
     /// Finds the resource for an owner's kind. Fails if it has no scale subresource.
     async fn scalable_resource(&self, owner: &OwnerReference) -> Result<ApiResource, Error> {
         let key = (owner.api_version.clone(), owner.kind.clone());
-        if let Some((since, known)) = self.kinds.lock().get(&key)
+        let cached = self.kinds.lock().get(&key).cloned();
+        if let Some((since, known)) = cached
             && since.elapsed() < DISCOVERY_CACHE_TTL
         {
-            return Ok(known.clone());
+            return Ok(known);
         }
         let (group, version) = match owner.api_version.split_once('/') {
             Some(parts) => parts,

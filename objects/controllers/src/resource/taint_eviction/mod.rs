@@ -129,7 +129,8 @@ impl DeviceEviction {
             rules.iter().for_each(|it| self.queue.add_after(ObjectKey::of(&**it), STATUS_DELAY));
         }
         let (Some(pod), Some(due)) = (&pod, due) else {
-            if let (Some(None), Some(pod)) = (self.pending_evictions.lock().remove(key), &pod) {
+            let pending = self.pending_evictions.lock().remove(key);
+            if let (Some(None), Some(pod)) = (pending, &pod) {
                 self.recorder.normal(&**pod, EVENT, "Cancelling deletion");
             }
             return Ok(None);
