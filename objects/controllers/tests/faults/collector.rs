@@ -1,0 +1,68 @@
+//! Tests the garbage collector.
+
+use engram_controllers::core::garbage;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::{Value, json};
+
+use crate::server::{DEFINITIONS, LONG_AGO, ScriptedServer, dependent, failure, object};
+
+const PATCH_OWNER: &str = "PATCH /api/v1/namespaces/n/secrets/owner";
+
+async fn start() -> ScriptedServer {
+    let server = ScriptedServer::new();
+    server.define_hats(true);
+    server.cache::<Secret>(json!([]));
+    tokio::spawn(garbage::run(server.context.clone()));
+    server.run_for(31).await;
+    server
+}
+
+fn deleted_owner(finalizer: &str) -> Value {
+    let mut owner = object("owner", json!({}));
+    owner["metadata"]["deletionTimestamp"] = json!(LONG_AGO);
+    owner["metadata"]["finalizers"] = json!([finalizer]);
+    owner
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_of_an_unknown_kind_is_missing_only_if_its_definition_is() {
+    let server = start().await;
+    server.define_hats(false);
+    server.cache::<Secret>(json!([dependent("d", "a.test/v1", "Hat")]));
+    server.run_for(10).await;
+    assert!(server.sent("DELETE").is_empty());
+    server.on(DEFINITIONS, &[json!({"items": []})]);
+    server.run_for(15).await;
+    assert_eq!(server.sent("DELETE").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_owner_stays_while_admission_denies_the_orphaning_of_a_dependent() {
+    let server = start().await;
+    let secrets = json!([deleted_owner("orphan"), dependent("d", "v1", "Secret")]);
+    server.on("GET /api/v1/namespaces/n/secrets", &[json!({"items": secrets})]);
+    server.on("PATCH /api/v1/namespaces/n/secrets/d", &[failure(404)]);
+    server.cache::<Secret>(secrets);
+    server.run_for(5).await;
+    assert!(server.sent(PATCH_OWNER).is_empty() && server.sent("PATCH").len() > 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreground_deletion_that_was_changed_to_orphaning_deletes_nothing() {
+    let server = start().await;
+    server.on("GET /api/v1/namespaces/n/secrets/owner", &[deleted_owner("orphan")]);
+    let owner = deleted_owner("foregroundDeletion");
+    server.cache::<Secret>(json!([owner, dependent("d", "v1", "Secret")]));
+    server.run_for(5).await;
+    assert!(server.sent("DELETE").is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_of_another_namespace_does_not_block_a_foreground_deletion() {
+    let server = start().await;
+    let mut foreign = dependent("d", "v1", "Secret");
+    foreign["metadata"]["namespace"] = json!("other");
+    server.cache::<Secret>(json!([deleted_owner("foregroundDeletion"), foreign]));
+    server.run_for(5).await;
+    assert_eq!(server.sent(PATCH_OWNER).len(), 1);
+}

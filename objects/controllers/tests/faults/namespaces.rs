@@ -1,0 +1,69 @@
+//! Tests the namespace controller.
+
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use serde_json::{Value, json};
+
+use crate::server::{LONG_AGO, ScriptedServer, failure, object};
+
+const READ: &str = "GET /api/v1/namespaces/n";
+const SECRETS: &str = "GET /api/v1/namespaces/n/secrets";
+const HATS: &str = "GET /apis/a.test/v1/namespaces/n/hats";
+const FINALIZE: &str = "PUT /api/v1/namespaces/n/finalize";
+
+fn terminating() -> Value {
+    json!({"metadata": {"name": "n", "uid": "old", "deletionTimestamp": LONG_AGO},
+        "spec": {"finalizers": ["kubernetes"]}})
+}
+
+fn start() -> ScriptedServer {
+    let server = ScriptedServer::new();
+    server.define_hats(true);
+    server.on(READ, &[terminating()]);
+    server.on(SECRETS, &[json!({"items": []})]);
+    server.on(HATS, &[json!({"items": []})]);
+    server.cache::<Pod>(json!([]));
+    server.cache::<Namespace>(json!([terminating()]));
+    tokio::spawn(engram_controllers::core::namespace::run(server.context.clone()));
+    server
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_is_stored_four_seconds_late_is_deleted_with_its_namespace() {
+    let server = start();
+    server.run_for(4).await;
+    assert!(server.sent(FINALIZE).is_empty());
+    server.on(SECRETS, &[json!({"items": [object("late", json!({}))]}), json!({"items": []})]);
+    server.run_for(2).await;
+    assert_eq!(server.sent("DELETE")[0]["preconditions"]["uid"], "late");
+    assert_eq!(server.sent(FINALIZE).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_cleanup_leaves_the_objects_of_a_successor_alone() {
+    let server = start();
+    server.on(READ, &[terminating(), json!({"metadata": {"name": "n", "uid": "new"}})]);
+    server.on(SECRETS, &[json!({"items": [object("new", json!({}))]})]);
+    server.run_for(20).await;
+    assert!(!server.sent(SECRETS).is_empty() && server.sent("DELETE").is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_namespace_stays_while_the_server_has_not_loaded_a_resource() {
+    let services = "GET /apis/apiregistration.k8s.io/v1/apiservices";
+    let extension = object("v1.b.test", json!({"spec": {"service": {}}}));
+    for gap in ["definition", "APIService", "path"] {
+        let server = start();
+        match gap {
+            "definition" => server.define_hats(false),
+            "APIService" => server.on(services, &[json!({"items": [extension]})]),
+            _ => server.on(HATS, &[failure(404)]),
+        }
+        server.run_for(20).await;
+        assert!(server.sent(FINALIZE).is_empty(), "{gap}");
+        server.define_hats(true);
+        server.on(services, &[json!({"items": []})]);
+        server.on(HATS, &[json!({"items": []})]);
+        server.run_for(60).await;
+        assert_eq!(server.sent(FINALIZE).len(), 1, "{gap}");
+    }
+}

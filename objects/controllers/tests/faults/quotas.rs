@@ -1,0 +1,65 @@
+//! Tests the resource quota controller.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use serde_json::{Value, json};
+
+use crate::server::{LIST_PODS, ScriptedServer, object};
+
+fn pods(names: &[&str]) -> Value {
+    names.iter().map(|name| object(name, json!({}))).collect()
+}
+
+fn set_usage(server: &ScriptedServer, used: &str) {
+    let hard = json!({"pods": "9"});
+    let quota = json!({"spec": {"hard": hard}, "status": {"hard": hard, "used": {"pods": used}}});
+    server.cache::<ResourceQuota>(json!([object("q", quota)]));
+}
+
+fn written(server: &ScriptedServer) -> Value {
+    server.sent("PUT").iter().map(|quota| quota["status"]["used"]["pods"].clone()).collect()
+}
+
+/// Starts the controller with a quota that counts the pod `a`.
+async fn start() -> ScriptedServer {
+    let server = ScriptedServer::new();
+    server.cache::<Service>(json!([]));
+    server.cache::<PersistentVolumeClaim>(json!([]));
+    server.cache::<Pod>(pods(&["a"]));
+    set_usage(&server, "1");
+    tokio::spawn(engram_controllers::core::quota::run(server.context.clone(), Duration::ZERO));
+    server.run_for(5).await;
+    server
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_charge_stays_however_long_the_watch_of_its_object_lags() {
+    let server = start().await;
+    server.on(LIST_PODS, &[json!({"items": pods(&["a", "b"])})]);
+    set_usage(&server, "2");
+    server.run_for(600).await;
+    assert_eq!(written(&server), json!([]));
+    server.cache::<Pod>(pods(&[]));
+    server.run_for(1).await;
+    assert_eq!(written(&server), json!(["1"]), "a deletion frees only its own charge, at once");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_charge_without_an_object_is_dropped_once_no_write_can_be_in_flight() {
+    let server = start().await;
+    server.on(LIST_PODS, &[json!({"items": pods(&["a"])})]);
+    set_usage(&server, "2");
+    server.run_for(34).await;
+    assert_eq!(written(&server), json!([]));
+    server.run_for(5).await;
+    assert_eq!(written(&server), json!(["1"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_object_without_a_charge_is_counted_when_it_appears() {
+    let server = start().await;
+    server.cache::<Pod>(pods(&["a", "b"]));
+    server.run_for(2).await;
+    assert_eq!(written(&server), json!(["2"]));
+}
