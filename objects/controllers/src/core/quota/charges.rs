@@ -13,7 +13,7 @@ use values::usage::Amounts;
 
 /// The time within which a charged object is stored, if it ever is. *Source*: kube-apiserver 1.37
 /// ends a write after 34 seconds.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(35);
+pub(super) const WRITE_TIME_MAX: Duration = Duration::from_secs(35);
 /// The interval between two attempts to drop a surplus.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 

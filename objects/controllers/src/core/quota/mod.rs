@@ -39,7 +39,7 @@ use values::quantity::Quantity;
 use values::usage::{Amounts, QuotaMeasure, charged_to_pod, pod_of_claim};
 
 use crate::own_writes::version_of;
-use charges::QuotaCharges;
+use charges::{QuotaCharges, WRITE_TIME_MAX};
 use ledger::UsageLedger;
 use object_counts::ObjectCounts;
 
@@ -56,6 +56,7 @@ pub async fn run(context: Context, recount_period: Duration) {
         quotas: context.informer(),
         queue: Queue::paced(PACE),
         charges: Arc::default(),
+        clock: context.clock,
     };
     let controller = Arc::new(QuotaCounter {
         clock: context.clock,
@@ -111,6 +112,7 @@ struct QuotaWaker {
     quotas: Informer<ResourceQuota>,
     queue: Queue<ObjectKey>,
     charges: Arc<Mutex<HashMap<ObjectKey, QuotaCharges>>>,
+    clock: Clock,
 }
 
 impl QuotaWaker {
@@ -161,12 +163,16 @@ impl QuotaWaker {
                 Change::Updated { .. } => return,
             };
             let Some(measure) = measure() else { return };
+            // A pod past its grace period keeps its charge until that can be dropped as a surplus.
+            let time = wake.clock.now().checked_sub(WRITE_TIME_MAX).unwrap_or(Timestamp::MIN);
+            // The pod releases the extended resources that it shares with its claim.
+            let is_shared =
+                |name: &str| name.starts_with("requests.") && pod_of_claim(&old).is_some();
             wake.release(namespace, |spec| {
-                // No event marks the end of a pod's grace period, so the pod still has its charge.
                 let usage = |object: &Value| {
                     let is_in_scope = measure.is_in_scope(spec, object);
-                    let usage = measure.usage(object, Timestamp::UNIX_EPOCH);
-                    usage.only(|name| is_in_scope && measure.matches_name(name))
+                    let usage = measure.usage(object, time);
+                    usage.only(|name| is_in_scope && measure.matches_name(name) && !is_shared(name))
                 };
                 usage(&old).growth_from(&new.as_ref().map(usage).unwrap_or_default())
             });
