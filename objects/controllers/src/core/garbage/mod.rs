@@ -27,6 +27,7 @@ use controller_runtime::recorder::Recorder;
 use futures::FutureExt as _;
 use kube::Client;
 use parking_lot::{Mutex, RwLock};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use graph::{Graph, ObservedObject};
@@ -44,6 +45,7 @@ pub async fn run(context: Context) {
         recorder: context.recorder("garbage-collector-controller"),
         resources: RwLock::default(),
         graph: Mutex::default(),
+        orphaning_since: Mutex::default(),
         queue: Queue::new(),
     });
     let monitors = monitors::Monitors::new(context.clone(), collector.clone());
@@ -87,6 +89,8 @@ struct Collector {
     recorder: Recorder,
     resources: RwLock<HashMap<GroupKind, Arc<ResourceType>>>,
     graph: Mutex<Graph>,
+    /// When the collector began to orphan the dependents of each owner, keyed by UID.
+    orphaning_since: Mutex<HashMap<String, Instant>>,
     /// The queue of objects to examine. The name in each key is the object's UID.
     queue: Queue<ObjectKey>,
 }
@@ -99,6 +103,7 @@ impl Collector {
 
     fn removed(&self, uid: &str) {
         let work = self.graph.lock().remove(uid);
+        self.orphaning_since.lock().remove(uid);
         work.into_iter().for_each(|uid| self.enqueue(uid));
     }
 

@@ -11,6 +11,7 @@ use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions, PropagationPolicy};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::Collector;
 use super::decision::{GarbageDecision, OwnerState, decide};
@@ -20,6 +21,9 @@ use crate::pod_control::CALLS_MAX;
 /// The delay before rechecking an owner that exists but has not appeared in a watch, because its
 /// deletion might be missed too.
 const UNSEEN_OWNER_RECHECK: Duration = Duration::from_secs(5);
+/// The time that the watches get to show an owner's newest dependents, which would be deleted
+/// instead of orphaned once the owner is gone.
+const ORPHAN_GRACE: Duration = Duration::from_secs(1);
 
 impl Collector {
     /// Examines one object and takes the required action: keeps it, removes owner references or a
@@ -153,12 +157,17 @@ impl Collector {
     }
 
     async fn orphan_dependents(&self, owner: &ObservedObject) -> ReconcileResult {
+        let since = *self.orphaning_since.lock().entry(owner.uid.clone()).or_insert(Instant::now());
+        let grace_left = ORPHAN_GRACE.saturating_sub(since.elapsed());
         let dependents = self.graph.lock().dependents_of(owner);
         let drops =
             dependents.iter().map(|d| self.drop_owners(d, std::slice::from_ref(&owner.uid)));
         let results = stream::iter(Vec::from_iter(drops)).buffer_unordered(CALLS_MAX);
         let failure = results.collect::<Vec<_>>().await.into_iter().find_map(Result::err);
         failure.map_or(Ok(()), Err)?;
+        if !grace_left.is_zero() {
+            return Ok(Some(grace_left));
+        }
         self.remove_finalizer(owner, ORPHAN).await
     }
 
