@@ -66,3 +66,13 @@ async fn an_object_of_another_namespace_does_not_block_a_foreground_deletion() {
     server.run_for(5).await;
     assert_eq!(server.sent(PATCH_OWNER).len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_orphaning_owner_waits_a_second_for_unseen_dependents() {
+    let server = start().await;
+    server.cache::<Secret>(json!([deleted_owner("orphan")]));
+    server.run_for(0.9).await;
+    assert!(server.sent(PATCH_OWNER).is_empty());
+    server.run_for(0.2).await;
+    assert_eq!(server.sent(PATCH_OWNER).len(), 1);
+}

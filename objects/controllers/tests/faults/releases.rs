@@ -28,6 +28,9 @@ async fn attach_disk() -> ScriptedServer {
         "spec": {"claimRef": claim["metadata"], "csi": {"driver": "d", "volumeHandle": "h"}}}]));
     server.cache::<PersistentVolumeClaim>(json!([claim]));
     server.cache::<CSIDriver>(json!([]));
+    let name = credentials::digest::sha256_hex(b"hda");
+    let read = format!("GET /apis/storage.k8s.io/v1/volumeattachments/csi-{name}");
+    server.on(&read, &[json!({"metadata": {"uid": "first"}})]);
     server.cache::<VolumeAttachment>(json!([]));
     tokio::spawn(attachment::run(server.context.clone(), VolumeSettings::default()));
     server.run_for(1).await;
@@ -42,7 +45,7 @@ async fn a_pod_keeps_its_disk_after_its_claim_was_removed_by_force() {
     assert!(server.sent("DELETE").is_empty());
     server.cache::<Pod>(json!([]));
     server.run_for(1).await;
-    assert!(!server.sent("DELETE").is_empty());
+    assert_eq!(server.sent("DELETE")[0]["preconditions"]["uid"], "first");
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +58,7 @@ async fn no_disk_is_detached_from_a_node_that_only_the_cache_lacks() {
     assert!(server.sent("DELETE").is_empty());
     server.on("GET /api/v1/nodes/a", &[failure(404)]);
     server.run_for(5).await;
-    assert!(!server.sent("DELETE").is_empty());
+    assert_eq!(server.sent("DELETE")[0]["preconditions"]["uid"], "first");
 }
 
 #[tokio::test(start_paused = true)]

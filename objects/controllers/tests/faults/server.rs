@@ -70,9 +70,10 @@ impl ScriptedServer {
     }
 
     /// Lets the controllers run for some virtual time.
-    pub(crate) async fn run_for(&self, seconds: u64) {
+    pub(crate) async fn run_for(&self, seconds: impl Into<f64>) {
         let stopped = self.context.shutdown.cancelled();
-        assert!(tokio::time::timeout(Duration::from_secs(seconds), stopped).await.is_err());
+        let time = Duration::from_secs_f64(seconds.into());
+        assert!(tokio::time::timeout(time, stopped).await.is_err());
     }
 
     /// Serves Secrets and stores the definition of Hats, which discovery lists if it is loaded.

@@ -145,6 +145,10 @@ async fn delete_one(
     object: &ObjectMeta,
 ) -> kube::Result<()> {
     let name = object.name.as_deref().unwrap_or_default();
+    if object.uid.is_none() {
+        // If the object is unreadable, this returns the cause.
+        api.get_opt(name).await?;
+    }
     let same_object = Preconditions { uid: object.uid.clone(), resource_version: None };
     let params = DeleteParams::background().preconditions(same_object);
     // Compat: admission and audit see `deletecollection`, as in Kubernetes. That verb also never

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use controller_runtime::api::Api;
-use controller_runtime::error::{Error, ignore_not_found};
+use controller_runtime::error::Error;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use kube::ResourceExt;
-use kube::api::DeleteParams;
+use kube::api::{DeleteParams, Preconditions};
 use tokio::time::Instant;
 
 use super::{DiskAttacher, DiskDemand, DiskId, DiskStage, NodeDisks};
@@ -97,12 +97,12 @@ impl DiskAttacher {
             return Ok(false);
         }
         let api = Api::<VolumeAttachment>::all(self.client.clone());
-        match (ignore_not_found(api.delete(&name, &DeleteParams::default()).await)?, cached) {
-            // Admission can deny a deletion with 404 too.
-            (None, None) if api.get_opt(&name).await?.is_none() => Ok(true),
-            (_, None) => Err(Error::Behind(name)),
-            (_, Some(_)) => Ok(false),
-        }
+        let Some(live) = api.get_opt(&name).await? else { return Ok(cached.is_none()) };
+        // The next attachment has the same name, and a late request must not delete it.
+        let same = Preconditions { uid: live.uid(), resource_version: None };
+        let deleted = api.delete(&name, &DeleteParams::default().preconditions(same)).await;
+        api.ignore_if_gone(&live.metadata, deleted).await?;
+        cached.map(|_| false).ok_or(Error::Behind(name))
     }
 
     fn release(&self, node: &str, id: &DiskId) {

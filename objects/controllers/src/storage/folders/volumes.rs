@@ -34,6 +34,10 @@ impl FolderProvisioner {
         };
         let reason = if task == CREATE { "ProvisioningFailed" } else { "VolumeFailedDelete" };
         let Some(node) = self.nodes.try_get(&ObjectKey::new("", node_name))? else {
+            if Api::<Node>::all(self.node_client.clone()).find_metadata(node_name).await?.is_some()
+            {
+                return Err(Error::Behind(node_name.clone()));
+            }
             let message =
                 format!("node {node_name:?} is gone; delete this volume if it will not return");
             self.recorder.warning(&volume, reason, message);
