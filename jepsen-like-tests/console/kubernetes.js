@@ -86,6 +86,9 @@ export const KUBERNETES_TESTS = {
     await member.put("/going", '{"metadata":{"deletionTimestamp":"2026-01-31T14:05:00Z"}}');
     await tab.open(member, `history?of=${base64("/going")}`);
     await tab.sees("tr", "deletion requested");
+    for (const count of [1, 40_000]) await member.put("/wide", JSON.stringify({ ["k".repeat(60_000)]: Array(count).fill(1) }));
+    await tab.open(member, `history?of=${base64("/wide")}`);
+    await tab.sees("tr", "39959 more lines");
   },
 
   async "protobuf, encrypted, custom and malformed objects are listed"(tab, cluster) {

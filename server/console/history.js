@@ -12,6 +12,8 @@ import { address } from "./route.js";
 
 const TIMEOUT_MS = 60_000;
 const LINES_MAX = 40;
+/** More of a path than a line shows. */
+const PATH_CHARS_MAX = 256;
 const IGNORED = /^metadata\.(managedFields|generation|annotations\.kubectl\.kubernetes\.io\/last-applied)/;
 
 /** @param {import("./route.js").Visit} visit */
@@ -68,25 +70,34 @@ const isTerminating = (version) => readObject(version, (it) => Boolean(it.metada
 /** @type {(version: Version, before?: Version) => HTMLElement} */
 function showDifference(version, before) {
   if (isSecret(version) || (before && isSecret(before))) return muted("(hidden)");
-  const [old, now] = [before, version].map((it) => new Set(it ? toLines(it.value) : []));
+  const paths = new Map();
+  const [old, now] = [before, version].map((it) => new Map(it ? toLines(it.value, paths) : []));
   const lines = [
-    ...[...old].filter((line) => !now.has(line)).map((line) => ["bad", `- ${line}`]),
-    ...[...now].filter((line) => !old.has(line)).map((line) => ["good", `+ ${line}`]),
+    ...[...old].filter(([id]) => !now.has(id)).map(([, line]) => ["bad", `- ${line}`]),
+    ...[...now].filter(([id]) => !old.has(id)).map(([, line]) => ["good", `+ ${line}`]),
   ];
   const shown = lines.slice(0, LINES_MAX).map(([tone, line]) => box(tone, preview(fromText(line))));
   return box("difference", ...shown, lines.length > LINES_MAX ? muted(`${lines.length - LINES_MAX} more lines`) : "");
 }
 
-/** Returns a line for each field of a JSON value, or else the lines of its text. @param {string} value */
-function toLines(value) {
+/**
+ * Returns an identity and a line for each field of a JSON value, or else for each line of its text.
+ * `paths` numbers the paths, so that the fields below a long key do not each hold a copy of it.
+ * @type {(value: string, paths: Map<string, number>) => [string, string][]}
+ */
+function toLines(value, paths) {
+  /** @type {(value: unknown, path: string, id: number, depth: number) => [string, string][]} */
+  function listFields(value, path, id, depth) {
+    if (IGNORED.test(path)) return [];
+    const fields = value instanceof Object && depth < 32 ? Object.entries(value) : [];
+    if (!fields.length) return [[`${id}\n${JSON.stringify(value)}`, `${path}: ${JSON.stringify(value)}`]];
+    return fields.flatMap(([name, field]) => {
+      const inner = paths.get(`${id}.${name}`) ?? paths.size + 1;
+      paths.set(`${id}.${name}`, inner);
+      return listFields(field, (depth ? `${path}.${name}` : name).slice(0, PATH_CHARS_MAX), inner, depth + 1);
+    });
+  }
   const object = parseJson(value);
-  return object instanceof Object ? listFields(object, []) : toText(value).split("\n");
-}
-
-/** @type {(value: unknown, path: string[]) => string[]} */
-function listFields(value, path) {
-  if (IGNORED.test(path.join("."))) return [];
-  const fields = value instanceof Object && path.length < 32 ? Object.entries(value) : [];
-  if (!fields.length) return [`${path.join(".")}: ${JSON.stringify(value)}`];
-  return fields.flatMap(([name, field]) => listFields(field, [...path, name]));
+  if (object instanceof Object) return listFields(object, "", 0, 0);
+  return toText(value).split("\n").map((line) => [line, line]);
 }
