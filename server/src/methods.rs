@@ -60,6 +60,18 @@ impl Service {
     }
 }
 
+/// The effect that an RPC can have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MethodEffect {
+    /// The call only reads, so `engram ctl console` passes it on.
+    Reads,
+    /// The call renews a lease, which is too frequent for the audit log.
+    Renews,
+    /// The call can change the cluster, log in or copy all data. The audit log records it under
+    /// this action, unless its handler describes it more precisely.
+    Audited(&'static str),
+}
+
 /// The description of one RPC.
 #[derive(Debug, Clone, Copy)]
 pub struct Method {
@@ -68,6 +80,7 @@ pub struct Method {
     /// The name of the method within its service.
     pub name: &'static str,
     pub(crate) call_type: CallType,
+    pub(crate) effect: MethodEffect,
 }
 
 impl Method {
@@ -86,77 +99,83 @@ impl Method {
 }
 
 use CallType::{BidiStream, ServerStream, Unary};
+use MethodEffect::{Audited, Reads, Renews};
 
-const fn method(service: Service, name: &'static str, call_type: CallType) -> Method {
-    Method { service, name, call_type }
+const fn method(
+    service: Service,
+    name: &'static str,
+    call_type: CallType,
+    effect: MethodEffect,
+) -> Method {
+    Method { service, name, call_type, effect }
 }
 
 /// Every RPC.
 pub const METHODS: &[Method] = &[
-    method(Service::Kv, "Range", Unary),
-    method(Service::Kv, "RangeStream", ServerStream),
-    method(Service::Kv, "Put", Unary),
-    method(Service::Kv, "DeleteRange", Unary),
-    method(Service::Kv, "Txn", Unary),
-    method(Service::Kv, "Compact", Unary),
-    method(Service::Watch, "Watch", BidiStream),
-    method(Service::Lease, "LeaseGrant", Unary),
-    method(Service::Lease, "LeaseRevoke", Unary),
-    method(Service::Lease, "LeaseKeepAlive", BidiStream),
-    method(Service::Lease, "LeaseTimeToLive", Unary),
-    method(Service::Lease, "LeaseLeases", Unary),
-    method(Service::Cluster, "MemberAdd", Unary),
-    method(Service::Cluster, "MemberRemove", Unary),
-    method(Service::Cluster, "MemberUpdate", Unary),
-    method(Service::Cluster, "MemberList", Unary),
-    method(Service::Cluster, "MemberPromote", Unary),
-    method(Service::Maintenance, "Alarm", Unary),
-    method(Service::Maintenance, "Status", Unary),
-    method(Service::Maintenance, "Defragment", Unary),
-    method(Service::Maintenance, "Hash", Unary),
-    method(Service::Maintenance, "HashKV", Unary),
-    method(Service::Maintenance, "Snapshot", ServerStream),
-    method(Service::Maintenance, "MoveLeader", Unary),
-    method(Service::Maintenance, "Downgrade", Unary),
-    method(Service::Auth, "AuthEnable", Unary),
-    method(Service::Auth, "AuthDisable", Unary),
-    method(Service::Auth, "AuthStatus", Unary),
-    method(Service::Auth, "Authenticate", Unary),
-    method(Service::Auth, "UserAdd", Unary),
-    method(Service::Auth, "UserGet", Unary),
-    method(Service::Auth, "UserList", Unary),
-    method(Service::Auth, "UserDelete", Unary),
-    method(Service::Auth, "UserChangePassword", Unary),
-    method(Service::Auth, "UserGrantRole", Unary),
-    method(Service::Auth, "UserRevokeRole", Unary),
-    method(Service::Auth, "RoleAdd", Unary),
-    method(Service::Auth, "RoleGet", Unary),
-    method(Service::Auth, "RoleList", Unary),
-    method(Service::Auth, "RoleDelete", Unary),
-    method(Service::Auth, "RoleGrantPermission", Unary),
-    method(Service::Auth, "RoleRevokePermission", Unary),
-    method(Service::Lock, "Lock", Unary),
-    method(Service::Lock, "Unlock", Unary),
-    method(Service::Election, "Campaign", Unary),
-    method(Service::Election, "Proclaim", Unary),
-    method(Service::Election, "Leader", Unary),
-    method(Service::Election, "Observe", ServerStream),
-    method(Service::Election, "Resign", Unary),
-    method(Service::Health, "Check", Unary),
-    method(Service::Health, "List", Unary),
-    method(Service::Health, "Watch", ServerStream),
-    method(Service::Reflection, "ServerReflectionInfo", BidiStream),
-    method(Service::ReflectionAlpha, "ServerReflectionInfo", BidiStream),
-    method(Service::Admin, "Overview", Unary),
-    method(Service::Admin, "History", Unary),
-    method(Service::Admin, "Load", Unary),
-    method(Service::Admin, "Sizes", Unary),
-    method(Service::Admin, "Versions", Unary),
-    method(Service::Admin, "LimitList", Unary),
-    method(Service::Admin, "LimitChange", Unary),
-    method(Service::Admin, "RepairReset", Unary),
-    method(Service::Admin, "Follow", Unary),
-    method(Service::Admin, "Replay", Unary),
+    method(Service::Kv, "Range", Unary, Reads),
+    method(Service::Kv, "RangeStream", ServerStream, Reads),
+    method(Service::Kv, "Put", Unary, Audited("put")),
+    method(Service::Kv, "DeleteRange", Unary, Audited("delete")),
+    method(Service::Kv, "Txn", Unary, Audited("txn")),
+    method(Service::Kv, "Compact", Unary, Audited("compact")),
+    method(Service::Watch, "Watch", BidiStream, Reads),
+    method(Service::Lease, "LeaseGrant", Unary, Audited("lease-grant")),
+    method(Service::Lease, "LeaseRevoke", Unary, Audited("lease-revoke")),
+    method(Service::Lease, "LeaseKeepAlive", BidiStream, Renews),
+    method(Service::Lease, "LeaseTimeToLive", Unary, Reads),
+    method(Service::Lease, "LeaseLeases", Unary, Reads),
+    method(Service::Cluster, "MemberAdd", Unary, Audited("member-add")),
+    method(Service::Cluster, "MemberRemove", Unary, Audited("member-remove")),
+    method(Service::Cluster, "MemberUpdate", Unary, Audited("member-update")),
+    method(Service::Cluster, "MemberList", Unary, Reads),
+    method(Service::Cluster, "MemberPromote", Unary, Audited("member-promote")),
+    method(Service::Maintenance, "Alarm", Unary, Audited("alarm")),
+    method(Service::Maintenance, "Status", Unary, Reads),
+    method(Service::Maintenance, "Defragment", Unary, Audited("defragment")),
+    method(Service::Maintenance, "Hash", Unary, Reads),
+    method(Service::Maintenance, "HashKV", Unary, Reads),
+    method(Service::Maintenance, "Snapshot", ServerStream, Audited("snapshot")),
+    method(Service::Maintenance, "MoveLeader", Unary, Audited("move-leader")),
+    method(Service::Maintenance, "Downgrade", Unary, Audited("downgrade")),
+    method(Service::Auth, "AuthEnable", Unary, Audited("auth")),
+    method(Service::Auth, "AuthDisable", Unary, Audited("auth")),
+    method(Service::Auth, "AuthStatus", Unary, Reads),
+    method(Service::Auth, "Authenticate", Unary, Audited("login")),
+    method(Service::Auth, "UserAdd", Unary, Audited("auth")),
+    method(Service::Auth, "UserGet", Unary, Reads),
+    method(Service::Auth, "UserList", Unary, Reads),
+    method(Service::Auth, "UserDelete", Unary, Audited("auth")),
+    method(Service::Auth, "UserChangePassword", Unary, Audited("auth")),
+    method(Service::Auth, "UserGrantRole", Unary, Audited("auth")),
+    method(Service::Auth, "UserRevokeRole", Unary, Audited("auth")),
+    method(Service::Auth, "RoleAdd", Unary, Audited("auth")),
+    method(Service::Auth, "RoleGet", Unary, Reads),
+    method(Service::Auth, "RoleList", Unary, Reads),
+    method(Service::Auth, "RoleDelete", Unary, Audited("auth")),
+    method(Service::Auth, "RoleGrantPermission", Unary, Audited("auth")),
+    method(Service::Auth, "RoleRevokePermission", Unary, Audited("auth")),
+    method(Service::Lock, "Lock", Unary, Audited("lock")),
+    method(Service::Lock, "Unlock", Unary, Audited("unlock")),
+    method(Service::Election, "Campaign", Unary, Audited("campaign")),
+    method(Service::Election, "Proclaim", Unary, Audited("proclaim")),
+    method(Service::Election, "Leader", Unary, Reads),
+    method(Service::Election, "Observe", ServerStream, Reads),
+    method(Service::Election, "Resign", Unary, Audited("resign")),
+    method(Service::Health, "Check", Unary, Reads),
+    method(Service::Health, "List", Unary, Reads),
+    method(Service::Health, "Watch", ServerStream, Reads),
+    method(Service::Reflection, "ServerReflectionInfo", BidiStream, Reads),
+    method(Service::ReflectionAlpha, "ServerReflectionInfo", BidiStream, Reads),
+    method(Service::Admin, "Overview", Unary, Reads),
+    method(Service::Admin, "History", Unary, Reads),
+    method(Service::Admin, "Load", Unary, Reads),
+    method(Service::Admin, "Sizes", Unary, Reads),
+    method(Service::Admin, "Versions", Unary, Reads),
+    method(Service::Admin, "LimitList", Unary, Reads),
+    method(Service::Admin, "LimitChange", Unary, Audited("limit-change")),
+    method(Service::Admin, "RepairReset", Unary, Audited("repair-reset")),
+    method(Service::Admin, "Follow", Unary, Audited("follow")),
+    method(Service::Admin, "Replay", Unary, Audited("replay")),
 ];
 
 #[cfg(test)]

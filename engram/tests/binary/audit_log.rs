@@ -1,8 +1,13 @@
-//! Tests the audit log of the Kubernetes API.
+//! Tests the audit logs of the Kubernetes API and of the store.
 
+use proto::etcdserverpb as pb;
+use proto::etcdserverpb::request_op::Request as Operation;
 use serde_json::Value;
+use services::admin::admin_client::AdminClient;
 
+use crate::cluster::rig::wait_until;
 use crate::kubernetes::{ApiServer, Kubectl};
+use crate::shell::{Shell, assert_lines};
 use crate::support::{Process, free_ports};
 
 const POLICY: &str = "
@@ -61,4 +66,36 @@ async fn audit_log_records_users_and_actions_but_not_secret_data() {
         (&"ResponseStarted".into(), &Value::Object(Default::default()))
     );
     assert!(!events.iter().any(|event| event["stage"] == "RequestReceived"), "{text}");
+}
+
+#[tokio::test]
+async fn store_logs_one_short_line_for_each_denied_change_and_none_for_a_read() {
+    let (shell, port) = (Shell::new(), free_ports());
+    let member = shell.member(&[port], 0, "--audit-log-path=audit --bcrypt-cost=4").await;
+    for line in ["user add root:sesame", "user grant-role root root", "auth enable"] {
+        shell.ok(&format!("ctl --endpoints=127.0.0.1:{port} {line}")).await;
+    }
+    let mut admin = AdminClient::new(member.channel().await);
+    admin.replay(proto::admin::ReplayRequest::default()).await.unwrap_err();
+    admin.repair_reset(proto::admin::RepairResetRequest {}).await.unwrap_err();
+    admin.load(proto::admin::LoadRequest::default()).await.unwrap_err();
+    let repeat = |operation| {
+        let success = vec![pb::RequestOp { request: Some(operation) }; 60];
+        pb::TxnRequest { success, ..Default::default() }
+    };
+    let read = pb::RangeRequest { key: "a".into(), ..Default::default() };
+    member.kv().await.txn(repeat(Operation::RequestRange(read))).await.unwrap_err();
+    let delete = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
+    let nested = repeat(Operation::RequestTxn(repeat(Operation::RequestDeleteRange(delete))));
+    member.kv().await.txn(nested).await.unwrap_err();
+    let read_log = || std::fs::read_to_string(shell.path("audit")).expect("a log");
+    wait_until("the line", async || read_log().contains("delete") && read_log().ends_with('\n'))
+        .await;
+    let log = read_log();
+    let denied = Vec::from_iter(log.lines().filter(|it| it.contains("user name is empty")));
+    assert_eq!(denied.len(), 3, "{log:.2000}");
+    assert_lines(&denied[..2].join("\n"), &[r#"action":"replay"#, r#"action":"repair-reset"#]);
+    let txn: Value = serde_json::from_str(denied[2]).unwrap();
+    assert_eq!(txn["omitted_writes"], 3600 - denied[2].matches("delete").count());
+    assert!(denied[2].len() < 10 << 10);
 }

@@ -3,9 +3,10 @@
 
 use std::path::Path;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
+use crate::shell::Shell;
 use crate::support::{Process, engram, free_ports, run};
 
 async fn member(folder: &Path, flags: &[&str]) -> Process {
@@ -69,4 +70,23 @@ async fn invalid_console_flag_value_lists_the_valid_values() {
     let (code, _, error) = run(&["server", "--console=yes"]).await;
     assert_eq!(code, 2, "{error}");
     assert!(error.contains("loopback, everywhere or off"), "{error}");
+}
+
+#[tokio::test]
+async fn ctl_console_passes_on_exactly_the_calls_that_only_read() {
+    let (shell, port) = (Shell::new(), free_ports());
+    let _member = shell.member(&[port], 0, "--backup-url=archive").await;
+    shell.until("backup list archive", "TIMELINE").await;
+    let line = format!("ctl --endpoints=127.0.0.1:{port} console --port={}", port + 100);
+    let mut child = shell.command(&line).spawn().expect("it starts");
+    let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
+    let url = lines.next_line().await.expect("text").expect("a URL");
+    let secret = url.split('/').nth(3).expect("a secret");
+    let console = Process { child, port: port + 100 };
+    let others = "kv/txn lease/keepalive maintenance/snapshot auth/authenticate engram/replay none";
+    for (paths, status) in [("engram/versions maintenance/status", 200), (others, 403)] {
+        for path in paths.split(' ') {
+            response(&console, &format!("POST /{secret}/v3/{path}"), "localhost", status).await;
+        }
+    }
 }

@@ -15,7 +15,7 @@ use store::auth::Call;
 use store::{Response, Revision};
 
 use super::Member;
-use super::audit::actions;
+use super::audit::{AuditEntry, actions};
 use super::auth::{Caller, CallerIdentity};
 use super::error::ServeError;
 use super::quota::cost_bytes;
@@ -43,7 +43,7 @@ impl Member {
     ) -> Result<CommandReply, ServeError> {
         caller.update_record(|record| record.set_command(&request));
         let mut entry = self.audit.begin(caller, || actions::command(&request));
-        let result = self.check_and_propose(caller, request).await;
+        let result = self.check_and_propose(caller, request, &mut entry).await;
         if let Ok(CommandReply { response, revision }) = &result {
             entry.set("revision", revision.0);
             match response {
@@ -62,6 +62,7 @@ impl Member {
         &self,
         caller: &Caller,
         request: command::Request,
+        entry: &mut AuditEntry<'_>,
     ) -> Result<CommandReply, ServeError> {
         let involves_source =
             self.follower.is_active() && WriteKind::of(&request) != WriteKind::Own;
@@ -74,6 +75,7 @@ impl Member {
             }
             result => result?,
         };
+        entry.update(|line| actions::extend_authorized(line, &request));
         self.check_space(&request, cost_bytes(&request)).await?;
         if involves_source {
             return Box::pin(self.propose_with_source(&identity, caller, request)).await;

@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use proto::key_range::first_segments;
 use proto::log::command::Request;
 
 use crate::log_text::escape_for_log;
+use crate::methods::MethodEffect;
 
 /// The load tables of a member, in the order of [`CallRecord::with_names`].
 pub(crate) const DIMENSIONS: [&str; 5] = ["user", "certificate", "address", "prefix", "key"];
@@ -32,6 +33,9 @@ pub(crate) struct CallOrigin {
 #[derive(Debug, Default)]
 pub(crate) struct CallRecord {
     pub(crate) origin: CallOrigin,
+    /// The action of the call's method, if the audit log records that method.
+    pub(crate) audit_action: Option<&'static str>,
+    is_audit_claimed: AtomicBool,
     /// The number and the size of the request messages that are not in the load tables yet.
     pub(crate) requests: AtomicU64,
     pub(crate) request_bytes: AtomicU64,
@@ -47,8 +51,17 @@ struct Details {
 }
 
 impl CallRecord {
-    pub(crate) fn new(origin: CallOrigin) -> Self {
-        Self { origin, ..Self::default() }
+    pub(crate) fn new(origin: CallOrigin, effect: MethodEffect) -> Self {
+        let audit_action = match effect {
+            MethodEffect::Audited(action) => Some(action),
+            MethodEffect::Reads | MethodEffect::Renews => None,
+        };
+        Self { origin, audit_action, ..Self::default() }
+    }
+
+    /// Notes that the handler audits this call itself, and returns whether that is new.
+    pub(crate) fn claim_audit(&self) -> bool {
+        !self.is_audit_claimed.swap(true, Ordering::Relaxed)
     }
 
     /// Calls `count` with the call's name in each of the [`DIMENSIONS`].

@@ -50,7 +50,8 @@ impl CallInProgress {
     ) -> Self {
         counts.started.fetch_add(1, Ordering::Relaxed);
         let slow = member.config().slow_call.filter(|_| counts.method.call_type == CallType::Unary);
-        let record = Arc::new(CallRecord::new(origin_of(request.extensions())));
+        let record =
+            Arc::new(CallRecord::new(origin_of(request.extensions()), counts.method.effect));
         request.extensions_mut().insert(Arc::clone(&record));
         *request.body_mut() = Body::new(CountedBody {
             body: std::mem::take(request.body_mut()),

@@ -22,23 +22,12 @@ use tokio::net::TcpListener;
 use tonic::body::Body as CallBody;
 
 use super::console;
-use super::gateway::{Gateway, GatewayTarget};
+use super::gateway::{Gateway, GatewayTarget, only_reads};
 use crate::api::grpc::response::DispatchFuture;
 use crate::api::plain_error::plain_error;
 
 const CONNECTIONS_MAX: usize = 256;
 const REQUEST_BYTES_MAX: usize = 2 << 20;
-const READING_PATHS: [&str; 9] = [
-    "/v3/cluster/member/list",
-    "/v3/engram/history",
-    "/v3/engram/limit/list",
-    "/v3/engram/load",
-    "/v3/engram/overview",
-    "/v3/engram/sizes",
-    "/v3/kv/range",
-    "/v3/maintenance/status",
-    "/v3/watch",
-];
 
 /// Sends a gRPC call, or a request for `/metrics`, to a member.
 type SendToMember =
@@ -100,12 +89,11 @@ impl RemoteConsole {
             let request = Request::get("/metrics").body(CallBody::empty()).expect("a valid path");
             return (self.send)(request).await.map(Body::new);
         }
-        match READING_PATHS.iter().find(|known| known[1..] == *path) {
-            Some(path) => {
-                self.gateway.handle(Request::post(*path).body(body).expect("a valid path")).await
-            }
-            None => plain_error(StatusCode::FORBIDDEN, "the console only reads"),
+        let path = format!("/{path}");
+        if !only_reads(&path) {
+            return plain_error(StatusCode::FORBIDDEN, "the console only reads");
         }
+        self.gateway.handle(Request::post(path).body(body).expect("a known path")).await
     }
 }
 

@@ -226,11 +226,11 @@ impl Admin for AdminService {
         request: Request<pb::LimitChangeRequest>,
     ) -> RpcResult<pb::LimitChangeResponse> {
         let (caller, mut request) = (Caller::from_request(&request), request.into_inner());
-        if let Err(rejection) = self.prepare_change(&caller, &mut request).await {
-            let action = || actions::command(&command::Request::LimitChange(request));
-            self.member.audit.begin(&caller, action).set("result", rejection.message());
-            return Err(rejection);
-        }
+        let action = || actions::command(&command::Request::LimitChange(request.clone()));
+        let mut entry = self.member.audit.begin(&caller, action);
+        let prepared = self.prepare_change(&caller, &mut request).await;
+        prepared.inspect_err(|rejection| entry.set("result", rejection.message()))?;
+        entry.discard();
         self.member.propose(&caller, command::Request::LimitChange(request)).await?;
         Ok(Response::new(pb::LimitChangeResponse {}))
     }

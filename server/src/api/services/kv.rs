@@ -100,6 +100,8 @@ impl Kv for KvService {
         let request = request.into_inner();
         validate::check_txn(&request, self.0.config().max_txn_ops).map_err(status)?;
         let mut response = if is_plain_read(&request) {
+            // A read is not audited, even if it is denied.
+            caller.update_record(|record| _ = record.claim_audit());
             self.0.read_txn(&caller, request).await?
         } else {
             let outcome = self.0.propose(&caller, command::Request::Txn(request)).await?;

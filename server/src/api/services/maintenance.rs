@@ -30,9 +30,8 @@ type Snapshots = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>>
 
 impl MaintenanceService {
     /// Authorizes an operation on this member, and records in the audit log whether it may begin.
-    async fn authorize_audited(&self, caller: Caller, action: &str) -> Result<(), ServeError> {
-        let entry =
-            self.0.audit.begin(&caller, || actions::on_member(action, self.0.ids().member_id));
+    async fn authorize_audited(&self, caller: Caller) -> Result<(), ServeError> {
+        let entry = self.0.audit.begin(&caller, || actions::on_member(self.0.ids().member_id));
         entry.end(self.0.authorize(&caller, Call::Administration).await.map(drop))
     }
 }
@@ -64,7 +63,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        self.authorize_audited(Caller::from_request(&request), "defragment").await?;
+        self.authorize_audited(Caller::from_request(&request)).await?;
         tracing::info!("starting defragment");
         // Rows that a compaction has not removed yet would be written again.
         self.0.wait_physically_compacted(self.0.reader().compacted_revision()).await?;
@@ -114,7 +113,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Snapshots>, Status> {
-        self.authorize_audited(Caller::from_request(&request), "snapshot").await?;
+        self.authorize_audited(Caller::from_request(&request)).await?;
         let info = request.extensions().get::<ConnectionInfo>();
         let in_flight = info.map(|info| info.large_responses.begin());
         let pieces = snapshot::stream(&self.0).await?.map(move |piece| {
@@ -128,7 +127,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        self.authorize_audited(Caller::from_request(&request), "move-leader").await?;
+        self.authorize_audited(Caller::from_request(&request)).await?;
         let target = MemberId(request.into_inner().target_id);
         if !self.0.leadership().is_leader {
             return Err(status(EtcdError::NotLeader));
@@ -151,7 +150,7 @@ impl Maintenance for MaintenanceService {
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        self.authorize_audited(Caller::from_request(&request), "downgrade").await?;
+        self.authorize_audited(Caller::from_request(&request)).await?;
         super::downgrade::downgrade(&self.0, request.get_ref()).await.map(Response::new)
     }
 }

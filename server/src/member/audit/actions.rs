@@ -1,4 +1,5 @@
 //! Describes requests for the audit log. A request that changes nothing is described as `null`.
+//! A description without an action gets that of its method.
 //!
 //! Invariant: a description contains no value, password, password hash or token.
 
@@ -15,13 +16,18 @@ use crate::member::auth::AuthChange;
 
 /// The length at which a key or a name is cut.
 const TEXT_BYTES_MAX: usize = 1024;
+/// The size after which the writes in a branch of a transaction are only counted. It holds 128
+/// writes with the longest keys that are shown.
+const BRANCH_BYTES_MAX: usize = 512 << 10;
+/// The same limit before the permission check, which any client can reach.
+const UNAUTHORIZED_BRANCH_BYTES_MAX: usize = 8 << 10;
 
 pub(crate) fn command(request: &Request) -> Value {
     match request {
         Request::Put(request) => put(request),
         Request::DeleteRange(request) => delete(request),
-        Request::Txn(request) => txn(request),
-        Request::Compaction(it) => json!({"action": "compact", "up_to": it.revision}),
+        Request::Txn(request) => TxnDescription::describe(request, UNAUTHORIZED_BRANCH_BYTES_MAX),
+        Request::Compaction(it) => json!({"up_to": it.revision}),
         Request::LeaseGrant(it) => {
             json!({"action": "lease-grant", "lease": format!("{:x}", it.id)})
         }
@@ -34,21 +40,30 @@ pub(crate) fn command(request: &Request) -> Value {
             json!({"action": "alarm", "change": change, "alarm": alarm})
         }
         Request::LimitChange(it) => it.change.as_ref().map(limit).unwrap_or_default(),
-        Request::Replay(it) => json!({"action": "replay", "changes": it.events.len()}),
-        Request::Repair(_) => json!({"action": "repair-reset"}),
+        Request::Replay(it) => json!({"changes": it.events.len()}),
+        Request::Repair(_) => json!({}),
         other => AuthChange::from_request(other).describe(),
     }
 }
 
+/// Lists more of a transaction whose description was cut, once it is authorized.
+pub(crate) fn extend_authorized(line: &mut Value, request: &Request) {
+    if let Request::Txn(request) = request
+        && line.get("omitted_writes").is_some()
+    {
+        *line = TxnDescription::describe(request, BRANCH_BYTES_MAX);
+    }
+}
+
 pub(crate) fn membership(request: &LeaderRequest) -> Value {
-    let urls = |urls: &[String]| text(urls.join(",").as_bytes());
     match request {
         LeaderRequest::MemberAdd(it) => {
-            json!({"action": "member-add", "peer_urls": urls(&it.peer_urls)})
+            let urls = it.peer_urls.iter().flat_map(|url| ",".bytes().chain(url.bytes())).skip(1);
+            json!({"peer_urls": text(&Vec::from_iter(urls.take(TEXT_BYTES_MAX + 1)))})
         }
-        LeaderRequest::MemberRemove(it) => on_member("member-remove", it.id),
-        LeaderRequest::MemberUpdate(it) => on_member("member-update", it.id),
-        LeaderRequest::MemberPromote(it) => on_member("member-promote", it.id),
+        LeaderRequest::MemberRemove(it) => on_member(it.id),
+        LeaderRequest::MemberUpdate(it) => on_member(it.id),
+        LeaderRequest::MemberPromote(it) => on_member(it.id),
         LeaderRequest::LeaseKeepAlive(_)
         | LeaderRequest::RenewLeases(_)
         | LeaderRequest::LeaseTimeToLive(_) => Value::Null,
@@ -58,16 +73,16 @@ pub(crate) fn membership(request: &LeaderRequest) -> Value {
 pub(crate) fn follow(request: proto::admin::FollowRequest) -> Value {
     match request.action() {
         proto::admin::follow_request::Action::Status => Value::Null,
-        step => json!({"action": "follow", "change": step.as_str_name(), "force": request.force}),
+        step => json!({"change": step.as_str_name(), "force": request.force}),
     }
 }
 
-pub(crate) fn on_member(action: &str, id: u64) -> Value {
-    json!({"action": action, "member": format!("{id:x}")})
+pub(crate) fn on_member(id: u64) -> Value {
+    json!({"member": format!("{id:x}")})
 }
 
 pub(crate) fn login(name: &str) -> Value {
-    json!({"action": "login", "name": text(name.as_bytes())})
+    json!({"name": text(name.as_bytes())})
 }
 
 fn put(request: &PutRequest) -> Value {
@@ -79,16 +94,63 @@ fn delete(request: &DeleteRangeRequest) -> Value {
     json!({"action": "delete", "key": text(&request.key), "range_end": text(&request.range_end)})
 }
 
-fn txn(request: &TxnRequest) -> Value {
-    let describe = |operation: &RequestOp| match operation.request.as_ref()? {
-        Operation::RequestRange(_) => None,
-        Operation::RequestPut(request) => Some(put(request)),
-        Operation::RequestDeleteRange(request) => Some(delete(request)),
-        Operation::RequestTxn(request) => Some(txn(request)),
-    };
-    let branch = |operations: &[RequestOp]| Vec::from_iter(operations.iter().filter_map(describe));
-    let (success, failure) = (branch(&request.success), branch(&request.failure));
-    json!({"action": "txn", "success": success, "failure": failure})
+/// The remaining budget for the writes of a transaction, and the number of writes beyond it.
+#[derive(Default)]
+struct TxnDescription {
+    bytes_left: usize,
+    omitted: usize,
+}
+
+impl TxnDescription {
+    fn describe(request: &TxnRequest, branch_bytes_max: usize) -> Value {
+        let mut description = Self::default();
+        // Each branch has its own budget, so the branch that does not run cannot hide the other.
+        let mut line = txn(request, |branch| {
+            description.bytes_left = branch_bytes_max;
+            description.list_branch(branch)
+        });
+        if description.omitted > 0 {
+            line["omitted_writes"] = description.omitted.into();
+        }
+        line
+    }
+
+    fn list_branch(&mut self, branch: &[RequestOp]) -> Value {
+        self.bytes_left = self.bytes_left.saturating_sub(r#"{"action":"txn","success":[]}"#.len());
+        branch.iter().filter_map(|it| self.list_operation(it)).collect()
+    }
+
+    fn list_operation(&mut self, operation: &RequestOp) -> Option<Value> {
+        if self.bytes_left == 0 {
+            self.omitted += count_writes(operation);
+            return None;
+        }
+        let write = match operation.request.as_ref()? {
+            Operation::RequestRange(_) => return None,
+            Operation::RequestTxn(request) => return Some(txn(request, |it| self.list_branch(it))),
+            Operation::RequestPut(request) => put(request),
+            Operation::RequestDeleteRange(request) => delete(request),
+        };
+        self.bytes_left = self.bytes_left.saturating_sub(write.to_string().len());
+        Some(write)
+    }
+}
+
+fn txn(request: &TxnRequest, mut list_branch: impl FnMut(&[RequestOp]) -> Value) -> Value {
+    let mut line = json!({"action": "txn"});
+    line["success"] = list_branch(&request.success);
+    line["failure"] = list_branch(&request.failure);
+    line
+}
+
+fn count_writes(operation: &RequestOp) -> usize {
+    match &operation.request {
+        Some(Operation::RequestTxn(it)) => {
+            it.success.iter().chain(&it.failure).map(count_writes).sum()
+        }
+        Some(Operation::RequestPut(_) | Operation::RequestDeleteRange(_)) => 1,
+        Some(Operation::RequestRange(_)) | None => 0,
+    }
 }
 
 fn limit(change: &Change) -> Value {
@@ -120,7 +182,7 @@ fn limit(change: &Change) -> Value {
 }
 
 /// Returns UTF-8 unchanged, and other bytes as escapes.
-fn text(bytes: &[u8]) -> String {
+pub(super) fn text(bytes: &[u8]) -> String {
     let (start, rest) = bytes.split_at(bytes.len().min(TEXT_BYTES_MAX));
     let chunks =
         start.utf8_chunks().map(|it| format!("{}{}", it.valid(), it.invalid().escape_ascii()));

@@ -51,15 +51,23 @@ impl Member {
 
 impl AuditLog {
     /// Starts a line, which is written when the entry is dropped. `action` runs only if the log is
-    /// on and the caller is a client.
+    /// on and a client has called an audited method. Its line may omit the field `action`.
     pub(crate) fn begin<'a>(
         &'a self,
         caller: &'a Caller,
         action: impl FnOnce() -> Value,
     ) -> AuditEntry<'a> {
-        let record = self.file.get().and(caller.record());
+        let record = self.file.get().and(caller.record()).filter(|it| it.audit_action.is_some());
+        record.inspect(|record| _ = record.claim_audit());
         let line = record.map(|record| (record, action())).filter(|(_, line)| line.is_object());
         AuditEntry { log: self, line }
+    }
+
+    /// Logs the denial of an audited method whose handler has not begun a line.
+    pub(crate) fn log_denial(&self, caller: &Caller, error: &impl Display) {
+        if caller.record().is_some_and(CallRecord::claim_audit) {
+            self.begin(caller, || json!({})).set("result", error.to_string());
+        }
     }
 
     /// Writes the queued lines.
@@ -98,16 +106,25 @@ pub(crate) struct AuditEntry<'a> {
 
 impl AuditEntry<'_> {
     pub(crate) fn set(&mut self, field: &str, value: impl Into<Value>) {
+        self.update(|line| line[field] = value.into());
+    }
+
+    pub(crate) fn update(&mut self, update: impl FnOnce(&mut Value)) {
         if let Some((_, line)) = &mut self.line {
-            line[field] = value.into();
+            update(line);
         }
+    }
+
+    /// Drops the line, because a later step of the call writes another.
+    pub(crate) fn discard(mut self) {
+        self.line = None;
     }
 
     /// Records the result of the call, and returns it.
     pub(crate) fn end<T, E: Display>(mut self, result: Result<T, E>) -> Result<T, E> {
         match &result {
             Ok(_) => self.set("result", "ok"),
-            Err(error) => self.set("result", error.to_string()),
+            Err(error) => self.set("result", actions::text(error.to_string().as_bytes())),
         }
         result
     }
@@ -116,6 +133,7 @@ impl AuditEntry<'_> {
 impl Drop for AuditEntry<'_> {
     fn drop(&mut self) {
         let Some((record, Value::Object(mut line))) = self.line.take() else { return };
+        line.entry("action").or_insert_with(|| record.audit_action.into());
         line.entry("result").or_insert_with(|| "unknown".into());
         line.insert("user".to_owned(), record.user_name().as_deref().into());
         line.insert("certificate".to_owned(), record.origin.certificate.as_deref().into());

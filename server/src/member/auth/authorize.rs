@@ -31,11 +31,19 @@ enum User {
 }
 
 impl Member {
-    /// Authorizes a call and returns the caller's identity.
+    /// Authorizes a call and returns the caller's identity. A denial is audited if its method is.
     ///
     /// *Errors*: etcd's errors for a missing user, an unknown token, an old auth revision, and
     /// denied permission.
     pub(crate) async fn authorize(
+        &self,
+        caller: &Caller,
+        call: Call<'_>,
+    ) -> Result<CallerIdentity, ServeError> {
+        self.check_access(caller, call).await.inspect_err(|it| self.audit.log_denial(caller, it))
+    }
+
+    async fn check_access(
         &self,
         caller: &Caller,
         call: Call<'_>,

@@ -40,6 +40,7 @@ use crate::limits::GATEWAY_VALUE_PER_REQUEST_BYTE;
 use crate::metrics::call_record::CallOrigin;
 use frames::{Messages, Requests, encode_frame};
 pub use fuzz::fuzz_gateway;
+pub(super) use paths::only_reads;
 pub use paths::{GATEWAY_PATHS, GatewayPath};
 use scan::{ScanError, Scanner};
 use schema::{MessageIndex, Schema};

@@ -3,6 +3,8 @@
 //! Invariant: every RPC in the descriptors has a path, except RangeStream and gRPC health, which
 //! etcd does not map either; a test checks this. Must not know: how the RPCs are implemented.
 
+use crate::methods::{METHODS, MethodEffect};
+
 /// A gateway path and the RPC that it maps to.
 #[derive(Debug, Clone, Copy)]
 pub struct GatewayPath {
@@ -97,10 +99,17 @@ pub const GATEWAY_PATHS: &[GatewayPath] = &[
     entry("/v3/election/resign", ELECTION, "Resign"),
 ];
 
+/// Returns whether a path belongs to an RPC that only reads.
+pub(crate) fn only_reads(path: &str) -> bool {
+    GATEWAY_PATHS.iter().chain(ADMIN_PATHS).filter(|it| it.path == path).any(|path| {
+        let mut reading = METHODS.iter().filter(|it| it.effect == MethodEffect::Reads);
+        reading.any(|it| (it.service.name(), it.name) == (path.service, path.method))
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::methods::METHODS;
     use std::collections::BTreeSet;
 
     #[test]
