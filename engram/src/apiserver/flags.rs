@@ -12,7 +12,7 @@ use crate::component::flags::{Flag, ignored, not_enforced, supported};
 const AUDIT_BUFFER_BOUNDED: &str =
     "the buffer of pending audit events is limited by their total size";
 const AUDIT_IN_TURN: &str = "one batch of audit events is written at a time";
-const AUDIT_WHOLE: &str = "audit events are not truncated";
+const AUDIT_LIMIT: &str = "an audit event always omits a response of over 8 MiB";
 const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "metrics cannot be filtered";
@@ -167,15 +167,15 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("audit-log-batch-throttle-burst", AUDIT_IN_TURN),
     ignored("audit-log-batch-throttle-enable", AUDIT_IN_TURN).switch(),
     ignored("audit-log-batch-throttle-qps", AUDIT_IN_TURN),
-    ignored("audit-log-truncate-enabled", AUDIT_WHOLE).switch(),
-    ignored("audit-log-truncate-max-batch-size", AUDIT_WHOLE),
-    ignored("audit-log-truncate-max-event-size", AUDIT_WHOLE),
+    ignored("audit-log-truncate-enabled", AUDIT_LIMIT).switch(),
+    ignored("audit-log-truncate-max-batch-size", AUDIT_LIMIT),
+    ignored("audit-log-truncate-max-event-size", AUDIT_LIMIT),
     ignored("audit-webhook-batch-throttle-burst", AUDIT_IN_TURN),
     ignored("audit-webhook-batch-throttle-enable", AUDIT_IN_TURN).switch(),
     ignored("audit-webhook-batch-throttle-qps", AUDIT_IN_TURN),
-    ignored("audit-webhook-truncate-enabled", AUDIT_WHOLE).switch(),
-    ignored("audit-webhook-truncate-max-batch-size", AUDIT_WHOLE),
-    ignored("audit-webhook-truncate-max-event-size", AUDIT_WHOLE),
+    ignored("audit-webhook-truncate-enabled", AUDIT_LIMIT).switch(),
+    ignored("audit-webhook-truncate-max-batch-size", AUDIT_LIMIT),
+    ignored("audit-webhook-truncate-max-event-size", AUDIT_LIMIT),
     ignored("audit-webhook-batch-initial-backoff", "use --audit-webhook-initial-backoff"),
     ignored("apiserver-count", "the servers are counted by their leases"),
     ignored("contention-profiling", NO_SUCH_SETTING).switch(),

@@ -45,6 +45,8 @@ const MAY_USE: &[&str] = &[
     "fairness/mod.rs",
     // A fork reads the objects of its source before the server starts.
     "past/fork.rs",
+    // An undeleted Service gives up a port that is taken.
+    "past/undelete/kinds.rs",
     "resource_metrics/",
     // These handlers connect to Services, pods and nodes.
     "rest/proxy.rs",

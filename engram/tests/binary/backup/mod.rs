@@ -4,6 +4,7 @@ mod bucket;
 mod cluster;
 mod fork;
 mod past;
+mod past_access;
 mod store;
 mod undelete;
 mod workloads;

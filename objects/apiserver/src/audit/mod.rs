@@ -5,6 +5,7 @@
 //!
 //! Must not know: authorization rules; the structure of any kind.
 
+mod parent;
 mod policy;
 mod record;
 mod subject;
@@ -15,6 +16,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 pub use api_base::audit::Annotations;
+pub(crate) use parent::ParentRequest;
 pub use policy::{AuditPolicy, AuditPolicyError};
 pub(crate) use record::{AuditedBody, AuditedResponse, Record, RequestHead};
 pub(crate) use subject::{AuditSubject, AuditedObject};

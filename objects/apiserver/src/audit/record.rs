@@ -12,8 +12,8 @@ use std::task::{Context, Poll};
 
 use api_base::access::user::User;
 use bytes::Bytes;
+use http::HeaderMap;
 use http::header::{CONTENT_TYPE, USER_AGENT};
-use http::{HeaderMap, Uri};
 use http_body::{Frame, SizeHint};
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -25,8 +25,14 @@ use serde_json::{Map, json};
 use super::policy::{AuditLevel, Scope, Stage};
 use super::{Annotations, AuditLog, AuditSubject};
 
-/// The maximum recorded length of the `User-Agent` header, in bytes.
-const USER_AGENT_BYTES_MAX: usize = 1024;
+/// The maximum recorded length of the headers `User-Agent` and `Audit-ID`, in bytes.
+const HEADER_BYTES_MAX: usize = 1024;
+/// The number of addresses that are read from the end of a proxy's header.
+const PROXY_ADDRESSES_MAX: usize = 64;
+/// The size above which an event omits the body of a response.
+const RESPONSE_BYTES_MAX: usize = 8 << 20;
+/// Compat: kube-apiserver marks an event whose bodies it has omitted with this annotation.
+const TRUNCATED: &str = "audit.k8s.io/truncated";
 
 /// The status code for a cancelled request. Compat: kube-apiserver records a request whose client
 /// has disconnected as timed out.
@@ -36,7 +42,7 @@ const CANCELLED: u16 = 504;
 #[derive(Debug)]
 pub(crate) struct RequestHead<'a> {
     pub(crate) id: &'a str,
-    pub(crate) uri: &'a Uri,
+    pub(crate) uri: &'a str,
     pub(crate) headers: &'a HeaderMap,
     pub(crate) peer: Option<IpAddr>,
 }
@@ -64,6 +70,7 @@ pub(crate) struct Record {
 
 /// The JSON prefix of every event.
 const BEGIN: &[u8] = br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1""#;
+const STATUS_BEGIN: &[u8] = br#"{"kind":"Status""#;
 
 /// The request fields of an event, in output order.
 const REQUEST_FIELDS: [&str; 6] =
@@ -81,8 +88,8 @@ impl AuditLog {
         let header = |name| head.headers.get(name).map(|it| String::from_utf8_lossy(it.as_bytes()));
         let mut request = Map::new();
         let mut set = |name: &str, value: Value| request.insert(name.to_owned(), value);
-        set("auditID", head.id.into());
-        set("requestURI", head.uri.path_and_query().map_or("", |uri| uri.as_str()).into());
+        set("auditID", truncate_header(head.id).into());
+        set("requestURI", head.uri.into());
         set("verb", subject.verb.into());
         set("user", subject.user.map_or_else(|| json!({}), User::to_json));
         let addresses = source_ips(head);
@@ -90,7 +97,7 @@ impl AuditLog {
             set("sourceIPs", addresses.into());
         }
         if let Some(agent) = header(USER_AGENT) {
-            set("userAgent", truncate_user_agent(&agent).into());
+            set("userAgent", truncate_header(&agent).into());
         }
         let mut object = Map::new();
         for (name, text) in subject.object.iter().flat_map(|object| {
@@ -130,8 +137,10 @@ impl AuditLog {
 fn source_ips(head: &RequestHead<'_>) -> Vec<String> {
     let header_ips = |name: &str| {
         let texts = head.headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let texts = texts.as_deref().unwrap_or_default().split(',').map(str::trim);
-        texts.filter_map(|text| text.parse::<IpAddr>().ok()).collect::<Vec<_>>()
+        let texts = texts.as_deref().unwrap_or_default().rsplit(',').take(PROXY_ADDRESSES_MAX);
+        let mut ips = Vec::from_iter(texts.filter_map(|text| text.trim().parse::<IpAddr>().ok()));
+        ips.reverse();
+        ips
     };
     let mut all = header_ips("x-forwarded-for");
     let real_ips =
@@ -141,9 +150,9 @@ fn source_ips(head: &RequestHead<'_>) -> Vec<String> {
     all.iter().map(IpAddr::to_string).collect()
 }
 
-fn truncate_user_agent(text: &str) -> String {
-    match text.get(..text.floor_char_boundary(USER_AGENT_BYTES_MAX)) {
-        Some(begin) if text.len() > USER_AGENT_BYTES_MAX => format!("{begin}...TRUNCATED"),
+pub(super) fn truncate_header(text: &str) -> String {
+    match text.get(..text.floor_char_boundary(HEADER_BYTES_MAX)) {
+        Some(begin) if text.len() > HEADER_BYTES_MAX => format!("{begin}...TRUNCATED"),
         _ => text.to_owned(),
     }
 }
@@ -178,6 +187,20 @@ impl Record {
     /// Returns the buffer in which the request body is captured as it is read.
     pub(crate) fn body_buffer(&self) -> Frames {
         Arc::clone(&self.body)
+    }
+
+    /// Records the name of the object and the body of an action that no client has sent.
+    pub(crate) fn set_request(&mut self, name: &str, body: Option<&Value>) {
+        self.object["name"] = name.into();
+        if let Some(body) = body.filter(|_| self.scope.level >= AuditLevel::Request) {
+            self.content_type.clear();
+            self.body.lock().push(body.to_string().into());
+        }
+    }
+
+    /// Keeps the body of the response out of the events.
+    pub(crate) fn omit_response(&mut self) {
+        self.scope.level = self.scope.level.min(AuditLevel::Request);
     }
 
     /// Marks the request as having failed authentication. Compat: such a request has only one
@@ -270,7 +293,7 @@ impl Record {
             }
         }
         line.add("objectRef", &object);
-        let response_body = response.json.concat();
+        let response_body = self.read_response(response);
         line.add("responseStatus", &status(response.code, &response_body));
         if let Some(body) = body.filter(|_| wants_body) {
             line.add("requestObject", &body);
@@ -288,6 +311,19 @@ impl Record {
                 _ => line.add_json("responseObject", &response_body),
             }
         }
+    }
+
+    /// Returns the body of a response, if the event needs it and it is not too large.
+    fn read_response(&self, AuditedResponse { code, json }: &AuditedResponse) -> Vec<u8> {
+        let is_status = *code >= 400 || json.first().is_some_and(|it| it.starts_with(STATUS_BEGIN));
+        if !is_status && (self.scope.level < AuditLevel::RequestResponse || self.object.is_null()) {
+            return Vec::new();
+        }
+        if json.iter().map(Bytes::len).sum::<usize>() > RESPONSE_BYTES_MAX {
+            self.annotations.add(TRUNCATED.to_owned(), "true".to_owned());
+            return Vec::new();
+        }
+        json.concat()
     }
 
     /// Decodes the captured request body. Returns `None` if the body is empty or cannot be decoded.
@@ -326,9 +362,8 @@ fn drop_managed_fields(object: &mut Value) {
 /// Builds the `responseStatus` of an event: the details of a `Status` response, or only the code
 /// for any other response.
 fn status(code: u16, response_body: &[u8]) -> Value {
-    const BEGIN: &[u8] = b"{\"kind\":\"Status\"";
     let mut status = json!({"metadata": {}, "code": code});
-    if code < 400 && !response_body.starts_with(BEGIN) {
+    if code < 400 && !response_body.starts_with(STATUS_BEGIN) {
         return status;
     }
     let Ok(parsed) = serde_json::from_slice::<Value>(response_body) else { return status };

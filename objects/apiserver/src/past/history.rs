@@ -8,11 +8,14 @@ use registry::object;
 use schema::Value;
 use serde_json::json;
 
+use super::PastReader;
+use super::access::ObjectVerb;
+use super::diff::ObjectDiff;
 use super::keys::{ObjectKey, ObjectSelection};
-use super::{PastReader, diff};
 
 const ITEMS_MAX: usize = 10_000;
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
+const TOO_MANY_FIELDS: &str = "further changed fields are left out, because there are too many";
 
 pub(crate) struct HistoryQuery {
     pub(crate) objects: ObjectSelection,
@@ -32,15 +35,15 @@ struct HistoryStep<'a> {
 }
 
 impl PastReader<'_> {
-    /// Returns the changes from old to new. The newest are kept if not all of them fit.
-    pub(crate) async fn history(&self, query: HistoryQuery) -> Result<Value, Status> {
+    /// Returns the changes as JSON, from old to new. The newest are kept if not all of them fit.
+    pub(crate) async fn history(&self, query: HistoryQuery) -> Result<String, Status> {
         let named = self.check_named(&query.objects).await?;
         let (sample, mut notes) = (query.objects.sample_key(&self.layout), Vec::new());
-        if let Some(key) = sample.as_ref().and_then(|key| self.layout.parse(key)) {
-            let denial = self.check_shown(&key, None).await.err();
-            notes.extend(denial.map(|_| {
-                format!("the {} that you may not list and get are left out", key.resource())
-            }));
+        if let Some(key) = sample.as_ref().and_then(|key| self.layout.parse(key))
+            && !self.may_show(&key, None).await?
+        {
+            notes
+                .push(format!("the {} that you may not list and get are left out", key.resource()));
         }
         let objects = query.objects.clone();
         let journal =
@@ -49,7 +52,7 @@ impl PastReader<'_> {
         for (key, all) in self.list(&journal) {
             // The version from before the period is shown only for a named object.
             let skipped = usize::from(all[0].is_initial && (query.is_combined || named.is_none()));
-            if skipped == all.len() || self.check_shown(&key, named.as_deref()).await.is_err() {
+            if skipped == all.len() || !self.may_show(&key, named.as_deref()).await? {
                 continue;
             }
             let mut before = all[..skipped].last();
@@ -60,21 +63,30 @@ impl PastReader<'_> {
         }
         steps.sort_by_key(|step| (step.last.time_ms, step.last.revision));
         notes.extend(journal.notes.clone());
-        let (mut items, mut bytes) = (Vec::new(), 0);
+        // The items are kept as text, because a tree can take eighty times as much memory.
+        let mut items = Vec::new();
+        let mut bytes = 0;
+        let mut audited = BTreeSet::new();
         for step in steps.iter().rev() {
-            if items.len() == ITEMS_MAX || bytes > RESPONSE_BYTES_MAX {
+            let Some(item) = self.describe(&journal, step, &query).await else { continue };
+            let text = item.to_string();
+            bytes += text.len();
+            if items.len() == ITEMS_MAX || (bytes > RESPONSE_BYTES_MAX && !items.is_empty()) {
                 notes.push(format!(
                     "the changes up to {} are left out, because there are too many",
                     format_time(step.last.time_ms)
                 ));
                 break;
             }
-            let item = self.describe(&journal, step, &query).await;
-            items.extend(item.inspect(|item| bytes += item.to_string().len()));
+            if audited.insert(step.key.key) || !item["object"].is_null() {
+                self.audit_read(&step.key, step.last.revision, &item["object"]).await?;
+            }
+            items.push(text);
         }
         items.reverse();
-        let archive_start = journal.late_start_ms.map(format_time);
-        Ok(json!({"items": items, "notes": notes, "archiveStart": archive_start}))
+        let start = json!(journal.late_start_ms.map(format_time));
+        let items = items.join(",");
+        Ok(format!(r#"{{"archiveStart":{start},"items":[{items}],"notes":{}}}"#, json!(notes)))
     }
 
     /// Returns the key of the one object that a request names, if the user may read it. The check
@@ -85,7 +97,7 @@ impl PastReader<'_> {
     ) -> Result<Option<String>, Status> {
         let named = objects.named_key(&self.layout);
         if let Some(key) = named.as_ref().and_then(|key| self.layout.parse(key)) {
-            self.check_readable(&key).await?;
+            self.request(ObjectVerb::Get(None), &key).check().await?;
         }
         Ok(named)
     }
@@ -103,17 +115,19 @@ impl PastReader<'_> {
             None => Ok(Value::Null),
         };
         let new = self.decode(journal, key, last).await;
+        let mut note = new.as_ref().err().map(|status| status.message.as_str());
         let (action, fields) = match (&old, &new) {
             _ if last.is_initial => ("existed", Vec::new()),
             (Ok(Value::Null), Ok(Value::Null)) => ("created and deleted", Vec::new()),
             (Ok(Value::Null), _) => ("created", Vec::new()),
             (_, Ok(Value::Null)) => ("deleted", Vec::new()),
             (Ok(old), Ok(new)) => {
-                let fields = diff::compare(old, new, key.is("secrets"));
-                if fields.is_empty() && query.is_combined {
+                let diff = ObjectDiff::compare(old, new, key.is("secrets"));
+                if diff.changes.is_empty() && query.is_combined {
                     return None;
                 }
-                (name_update(old, new), fields)
+                note = diff.is_truncated.then_some(TOO_MANY_FIELDS);
+                (name_update(old, new), diff.changes)
             }
             _ => ("updated", Vec::new()),
         };
@@ -123,7 +137,7 @@ impl PastReader<'_> {
             "resource": key.resource(), "namespace": key.namespace, "name": key.name,
             "time": format_time(last.time_ms), "revision": last.revision.to_string(),
             "authors": authors, "action": action, "fields": fields,
-            "note": new.as_ref().err().map(|status| &status.message),
+            "note": note,
             "object": new.as_ref().ok().filter(|_| query.includes_objects),
         }))
     }

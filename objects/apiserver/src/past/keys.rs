@@ -63,6 +63,11 @@ impl<'a> ObjectKey<'a> {
         qualified(self.group, self.plural)
     }
 
+    /// Returns the target of a request that lists or creates such objects.
+    pub(super) fn collection(&self) -> ActedOn<'a> {
+        ActedOn { namespace: self.namespace, name: "", ..self.acted_on() }
+    }
+
     pub(super) fn acted_on(&self) -> ActedOn<'a> {
         let Self { group, plural: resource, name, .. } = *self;
         ActedOn { group, resource, namespace: self.scope(), name, ..ActedOn::default() }

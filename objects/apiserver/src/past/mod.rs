@@ -4,6 +4,7 @@
 //! Invariant: a user learns of a past object only with today's right to read it, and with the right
 //! to list `history.past.engram.dev` in its namespace. Must not know: HTTP.
 
+mod access;
 mod diff;
 mod fork;
 mod frozen;
@@ -15,17 +16,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api_base::access::action::{ActedOn, Action, ActionDetails};
 use api_base::status::Status;
 use api_storage::encryption::EncryptedStorage;
 use api_storage::storage::Storage;
 use archive::{
     Archive, ArchiveError, ArchiveUrl, Journal, JournalQuery, KeyVersion, PrivateKeys, Target,
 };
-use registry::{Registry, RequestContext};
+use registry::{Registry, RequestContext, ServedResource};
 use schema::Value;
 use tokio::sync::Mutex;
 
+use crate::audit::ParentRequest;
+pub(crate) use access::require_past;
 pub use fork::{ForkReport, copy_cluster, isolate_fork};
 use frozen::FrozenStorage;
 use keys::{KeyLayout, ObjectKey};
@@ -127,6 +129,8 @@ pub(crate) struct PastReader<'a> {
     pub(crate) registry: &'a Registry,
     pub(crate) context: RequestContext,
     pub(crate) layout: Arc<KeyLayout>,
+    /// It is `None` if the server has no audit log.
+    pub(crate) audit: Option<&'a ParentRequest>,
 }
 
 impl PastReader<'_> {
@@ -149,6 +153,14 @@ impl PastReader<'_> {
             .iter()
             .filter_map(|(key, versions)| Some((parse(key)?, &versions[..])))
             .collect()
+    }
+
+    fn find_served(&self, key: &ObjectKey<'_>, preferred: &str) -> Option<Arc<ServedResource>> {
+        let catalogue = self.registry.catalogue();
+        let all = catalogue.resources().iter();
+        all.filter(|it| (it.group(), it.plural()) == (key.group, key.plural))
+            .max_by_key(|it| (it.facts.version.as_str() == preferred, it.is_stored_version()))
+            .cloned()
     }
 
     /// Decodes a version. A deletion is null, and a custom object has the version that was stored.
@@ -177,35 +189,4 @@ impl PastReader<'_> {
             }
         }
     }
-
-    /// Checks that a response may include an object. One that the user has not named needs `list`.
-    async fn check_shown(&self, key: &ObjectKey<'_>, named: Option<&str>) -> Result<(), Status> {
-        if named != Some(key.key) {
-            let all = ActedOn { namespace: key.namespace, name: "", ..key.acted_on() };
-            require(&self.context, "list", all).await?;
-        }
-        self.check_readable(key).await
-    }
-
-    /// Checks that the user may read the past of an object.
-    async fn check_readable(&self, key: &ObjectKey<'_>) -> Result<(), Status> {
-        require(&self.context, "get", key.acted_on()).await?;
-        require_past(&self.context, key.scope()).await
-    }
-}
-
-/// Checks that the user may read the past of a namespace, or of the cluster if that is empty.
-pub(crate) async fn require_past(context: &RequestContext, namespace: &str) -> Result<(), Status> {
-    require(
-        context,
-        "list",
-        ActedOn { group: GROUP, resource: "history", namespace, ..ActedOn::default() },
-    )
-    .await
-}
-
-async fn require(context: &RequestContext, verb: &str, objects: ActedOn<'_>) -> Result<(), Status> {
-    let action = Action::on(&context.user, verb, objects);
-    let authorizers = context.authorizers.as_ref().ok_or_else(|| action.forbidden(""))?;
-    authorizers.require(&action, ActionDetails::default()).await
 }

@@ -1,16 +1,21 @@
 //! Records a request and its response in the audit log.
 
+use std::sync::Arc;
+
 use api_base::access::path::Path;
 use api_base::access::user::User;
 use http::header::CONTENT_TYPE;
 
 use super::request_info::RequestInfo;
 use super::response::{AuditedJson, HttpResponse};
-use crate::audit::{AuditLog, AuditSubject, AuditedObject, AuditedResponse, Record, RequestHead};
+use crate::audit::{
+    AuditLog, AuditSubject, AuditedObject, AuditedResponse, ParentRequest, Record, RequestHead,
+};
+use crate::past;
 
 /// Starts the audit record of a request. `user` is `None` if the credential was invalid.
 pub(super) fn begin(
-    log: &std::sync::Arc<AuditLog>,
+    log: &Arc<AuditLog>,
     info: &RequestInfo,
     user: Option<&User>,
     id: &str,
@@ -33,8 +38,31 @@ pub(super) fn begin(
         Path::Resource(_) => info.uri.path(),
     };
     let subject = AuditSubject { user, verb, path, object };
-    let head = RequestHead { id, uri: &info.uri, headers: &info.headers, peer: info.peer };
-    log.begin(&head, &subject)
+    let uri = info.uri.path_and_query().map_or("", |uri| uri.as_str());
+    let head = RequestHead { id, uri, headers: &info.headers, peer: info.peer };
+    let mut record = log.begin(&head, &subject)?;
+    // A history holds objects of any resource. Each has its own event, at its own level.
+    if object.is_some_and(|it| (it.group, it.resource) == (past::GROUP, "history")) {
+        record.omit_response();
+    }
+    Some(record)
+}
+
+/// Describes a request that acts on the objects of other resources. Returns `None` for all others.
+pub(super) fn describe_parent(
+    log: &Arc<AuditLog>,
+    info: &RequestInfo,
+    id: &str,
+) -> Option<Arc<ParentRequest>> {
+    matches!(&info.attributes.path, Path::Resource(path) if path.group == past::GROUP).then(|| {
+        Arc::new(ParentRequest {
+            log: Arc::clone(log),
+            id: id.to_owned(),
+            user: Arc::clone(&info.attributes.user),
+            headers: info.headers.clone(),
+            peer: info.peer,
+        })
+    })
 }
 
 /// Records a response in the audit log. For a streamed response, its completion is recorded later.

@@ -185,6 +185,7 @@ impl ApiState {
     ) -> Result<(), Rejection> {
         let Some(log) = &self.audit else { return Ok(()) };
         notes.record = auditing::begin(log, info, Some(&info.attributes.user), &notes.id);
+        info.audit_parent = auditing::describe_parent(log, info, &notes.id);
         let Some(record) = &notes.record else { return Ok(()) };
         info.annotations = Some(record.annotations());
         if record.log_received().await {

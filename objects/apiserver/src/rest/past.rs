@@ -30,6 +30,8 @@ use crate::past::{GROUP, PastReader, PastSource, require_past};
 /// The number of points whose objects are kept at once.
 const VIEWS_MAX: usize = 3;
 const VIEW_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
+/// A larger response is not indented, which could make it a hundred times as large.
+const INDENTED_BYTES_MAX: usize = 1 << 20;
 const NO_ARCHIVE: &str = "this server keeps no history: start `engram dev` with --history, \
     `engram apiserver` with --history-url, or `engram cluster` with its local archive";
 
@@ -122,15 +124,20 @@ async fn handle_query(
     path: &ResourcePath,
 ) -> Result<HttpResponse, Status> {
     info.query.check_complete()?;
-    let (form, catalogue) = (info.form(Offer::Json)?, state.registry.catalogue());
+    let (mut form, catalogue) = (info.form(Offer::Json)?, state.registry.catalogue());
     let text = |name| info.query.first(name).filter(|text| !text.is_empty());
     let time = |name| text(name).map(parse_time).transpose().map_err(Status::bad_request);
     let is_set = |name| info.query.flag(name).unwrap_or(false);
     let [resource, name] = ["resource", "name"].map(|it| text(it).unwrap_or_default());
     let objects = ObjectSelection::new(&catalogue, resource, &path.namespace, name)?;
     let (since_ms, layout) = (time("since")?.unwrap_or(0), Arc::new(KeyLayout::new(&catalogue)));
-    let reader =
-        PastReader { source, registry: &state.registry, context: context(state, info), layout };
+    let reader = PastReader {
+        source,
+        registry: &state.registry,
+        context: context(state, info),
+        layout,
+        audit: info.audit_parent.as_deref(),
+    };
     let document = match (&info.method, &*path.version, &*path.resource, &path.name) {
         (&Method::GET, "v1", "history", None) => {
             let until = time("until")?.map_or(Target::Latest, Target::Time);
@@ -150,10 +157,12 @@ async fn handle_query(
                     dry_run: is_set("dryRun"),
                 })
                 .await?
+                .to_string()
         }
         _ => return Err(Status::no_such_path()),
     };
-    Ok(response::document(StatusCode::OK, form, &document))
+    form.pretty &= document.len() <= INDENTED_BYTES_MAX;
+    Ok(response::json(StatusCode::OK, form, document.into()))
 }
 
 impl PastViews {

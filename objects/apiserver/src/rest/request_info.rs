@@ -17,7 +17,7 @@ use registry::Catalogue;
 use super::negotiate::{self, NegotiationError, Offer, ResponseForm};
 use super::query::Query;
 use super::verbs;
-use crate::audit::Annotations;
+use crate::audit::{Annotations, ParentRequest};
 
 /// The media types available for objects, as listed in a 406 error.
 const OBJECT_TYPES: &str =
@@ -39,6 +39,8 @@ pub(crate) struct RequestInfo {
     pub(crate) peer: Option<IpAddr>,
     /// The annotations for the request's audit record, if the request is audited.
     pub(crate) annotations: Option<Annotations>,
+    /// The origin of the audit events for the objects of a history or an undeletion.
+    pub(crate) audit_parent: Option<Arc<ParentRequest>>,
     /// The future connection after a 101 response, if the client requested a protocol upgrade.
     pub(crate) upgrade: Option<OnUpgrade>,
 }
@@ -73,6 +75,7 @@ impl RequestInfo {
             past: past.map(|point| String::from_utf8_lossy(&point).into_owned()),
             peer,
             annotations: None,
+            audit_parent: None,
             upgrade,
         })
     }

@@ -3,6 +3,7 @@
 use api_base::status::{Reason, Status};
 use api_base::tables::read::{items, text};
 use registry::{Registry, object};
+use resources::core::service::node_ports::taken_ports;
 use schema::Value;
 use values::selector::LabelSelector;
 
@@ -322,6 +323,24 @@ fn is_erased_on_release(volume: &Value) -> bool {
     text(volume, "spec.persistentVolumeReclaimPolicy") != "Retain"
 }
 
+/// Removes the health check port of a Service if that is not available. It is checked in advance,
+/// because its allocation fails with a server error that names no field.
+pub(super) async fn give_up_health_port(
+    registry: &Registry,
+    key: &ObjectKey<'_>,
+    value: &mut Value,
+) -> Result<Option<&'static str>, Status> {
+    let Some(services) = key.built_in.filter(|_| key.is("services")) else { return Ok(None) };
+    let port = value["spec"]["healthCheckNodePort"].as_u64().and_then(|it| u16::try_from(it).ok());
+    let Some(port) = port else { return Ok(None) };
+    let (taken, _) = taken_ports(registry, services).await?;
+    if registry.node_ports().ports().contains(&port) && !taken.contains(&port) {
+        return Ok(None);
+    }
+    remove(&mut value["spec"], &["healthCheckNodePort"]);
+    Ok(Some("it has a new health check port"))
+}
+
 /// Removes the address or the ports of a Service that `error` reports as taken. Returns `None` if
 /// nothing changes.
 pub(super) fn give_up_allocation(
@@ -329,17 +348,18 @@ pub(super) fn give_up_allocation(
     value: &mut Value,
     error: &Status,
 ) -> Option<&'static str> {
-    if !key.is("services") || !matches!(error.reason, Reason::Invalid | Reason::InternalError) {
+    if !key.is("services") || error.reason != Reason::Invalid {
         return None;
     }
-    let (spec, message) = (&mut value["spec"], error.message.to_lowercase());
-    if message.contains("clusterip") {
+    let causes = &error.details.as_ref()?.causes;
+    let spec = &mut value["spec"];
+    if causes.iter().any(|it| it.field.starts_with("spec.clusterIP")) {
         return remove(spec, &["clusterIP", "clusterIPs"]).then_some("it has a new cluster IP");
     }
     let ports = spec
         .get_mut("ports")
         .and_then(Value::as_array_mut)
-        .filter(|_| message.contains("nodeport"))?;
+        .filter(|_| causes.iter().any(|it| it.field.ends_with(".nodePort")))?;
     let had_ports = ports.iter_mut().fold(false, |had, port| had | remove(port, &["nodePort"]));
     (had_ports | remove(spec, &["healthCheckNodePort"])).then_some("it has new node ports")
 }

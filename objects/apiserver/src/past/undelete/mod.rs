@@ -4,7 +4,8 @@
 //! so no live object is overwritten. Owners precede their dependents, and keep their UIDs, so the
 //! garbage collector leaves the dependents alone. Repeating a request is safe. `kinds` has the
 //! exceptions: objects that precede their owners, and the new `default` ServiceAccount of a
-//! restored namespace, which gets the former settings.
+//! restored namespace, which gets the former settings. A write with an unknown outcome ends the
+//! undeletion.
 
 mod collector;
 mod create;
@@ -19,6 +20,9 @@ use serde_json::json;
 use super::PastReader;
 use super::keys::{ObjectKey, ObjectSelection};
 use create::{Obstacle, Undeletion};
+
+/// The length at which the note on one object is cut. A rejection can quote the whole object.
+const NOTE_BYTES_MAX: usize = 2048;
 
 pub(crate) struct UndeleteRequest {
     pub(crate) object: ObjectSelection,
@@ -52,11 +56,12 @@ impl PastReader<'_> {
         notes.extend(self.check_collector(&candidates, request.dry_run).await?);
         for candidate in &candidates {
             let key = candidate.key;
-            if self.check_shown(&key, named.as_deref()).await.is_err() {
+            if !self.may_show(&key, named.as_deref()).await? {
                 is_partial = true;
                 undeletion.leave_out(candidate).await?;
                 continue;
             }
+            self.audit_read(&key, candidate.version.revision, &Value::Null).await?;
             let restored = async {
                 let value = self.decode(&journal, &key, candidate.version).await?;
                 if let Some(reason) = kinds::find_reason_to_skip(&key, &value) {
@@ -70,14 +75,15 @@ impl PastReader<'_> {
                 Err(Obstacle::Exists) => ("exists", kinds::describe_kept(&key).to_owned()),
                 Err(Obstacle::Skipped(reason)) => ("skip", reason),
                 Err(Obstacle::Failed(status)) => ("failed", status.message),
+                Err(Obstacle::Unknown(status)) => return Err(status),
             };
             let ObjectKey { namespace, name, .. } = key;
             results.push(json!({
                 "resource": key.resource(), "namespace": namespace, "name": name,
-                "action": action, "note": note,
+                "action": action, "note": shorten_note(&note),
             }));
         }
-        notes.extend(undeletion.attach_to_owners().await);
+        notes.extend(undeletion.attach_to_owners().await?);
         notes.extend(
             is_partial.then(|| "the objects that you may not read are left out".to_owned()),
         );
@@ -93,4 +99,9 @@ impl PastReader<'_> {
             "time": time, "author": author, "revision": revision, "items": results, "notes": notes,
         }))
     }
+}
+
+fn shorten_note(note: &str) -> String {
+    let (start, rest) = note.split_at(note.floor_char_boundary(NOTE_BYTES_MAX));
+    if rest.is_empty() { start.to_owned() } else { format!("{start}...") }
 }

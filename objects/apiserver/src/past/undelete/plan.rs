@@ -78,7 +78,9 @@ impl PastReader<'_> {
             Status::plain(404, Reason::NotFound, text)
         };
         let [(key, versions)] = self.list(&journal)[..] else { return Err(not_found()) };
-        self.check_readable(&key).await.map_err(|_| not_found())?;
+        if !self.may_show(&key, Some(key.key)).await? {
+            return Err(not_found());
+        }
         if object::is_deleting(&self.decode(&journal, &key, &versions[versions.len() - 1]).await?) {
             return Err(Status::plain(
                 409,
@@ -135,9 +137,9 @@ impl PastReader<'_> {
     }
 
     pub(super) async fn name_dependent(&self, key: &ObjectKey<'_>) -> String {
-        match self.check_shown(key, None).await {
-            Ok(()) => format!("{}/{}", key.resource(), key.name),
-            Err(_) => "a dependent that you may not read".to_owned(),
+        match self.may_show(key, None).await {
+            Ok(true) => format!("{}/{}", key.resource(), key.name),
+            Ok(false) | Err(_) => "a dependent that you may not read".to_owned(),
         }
     }
 

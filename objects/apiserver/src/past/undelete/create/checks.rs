@@ -1,7 +1,6 @@
 //! Decides whether an object may be created again, given its namespace, its owners and the user.
 
-use api_base::access::action::ActedOn;
-use api_base::status::Status;
+use api_base::status::{Reason, Status};
 use api_base::tables::read::{items, text};
 use registry::object;
 use schema::Value;
@@ -9,8 +8,8 @@ use schema::Value;
 use super::super::kinds;
 use super::super::plan::Candidate;
 use super::{Obstacle, Undeletion};
+use crate::past::access::ObjectVerb;
 use crate::past::keys::ObjectKey;
-use crate::past::require;
 
 impl Undeletion<'_> {
     /// Checks that one of an object's owners exists, or is about to be restored.
@@ -33,13 +32,15 @@ impl Undeletion<'_> {
         &self,
         Candidate { key, version, .. }: &Candidate<'_>,
     ) -> Result<(), Obstacle> {
-        self.reader.check_shown(key, Some(self.named)).await?;
+        if !self.reader.may_show(key, Some(self.named)).await? {
+            return Err(Obstacle::Skipped("you may not read it".to_owned()));
+        }
         let mut value = self.reader.decode(self.journal, key, version).await?;
         self.check_creation(key, &mut value).await?;
         let Some(target) = self.find_target(key, &mut value).await? else { return Ok(()) };
         kinds::prepare(self.reader.registry, key, &mut value).await?;
-        let tried = self.create(&target, &value, true);
-        Ok(if self.dry_run { self.preview(tried).await.map(drop) } else { tried.await }?)
+        let tried = self.create(key, &target, &value, true);
+        if self.dry_run { self.preview(tried).await.map(drop) } else { tried.await }
     }
 
     pub(super) async fn exists(&self, key: &str) -> Result<bool, Status> {
@@ -89,12 +90,13 @@ impl Undeletion<'_> {
         }
         let owners = is_detached.then(|| object::metadata_mut(value).remove("ownerReferences"));
         self.check_namespace_and_owners(key, value).await?;
-        let all = ActedOn { namespace: key.namespace, name: "", ..key.acted_on() };
-        match require(&self.reader.context, "create", all).await {
+        match self.reader.request(ObjectVerb::Create { dry_run: self.dry_run }, key).check().await {
             // The default roles `admin` and `edit` lack this right.
-            Err(_) if key.is("controllerrevisions") => Err(Obstacle::Skipped(
-                "you may not create it, so ALL pods get the newest template".to_owned(),
-            )),
+            Err(status) if status.reason == Reason::Forbidden && key.is("controllerrevisions") => {
+                Err(Obstacle::Skipped(
+                    "you may not create it, so ALL pods get the newest template".to_owned(),
+                ))
+            }
             allowed => Ok(allowed.map(|()| owners.flatten())?),
         }
     }

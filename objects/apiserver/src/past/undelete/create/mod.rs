@@ -1,6 +1,7 @@
 //! Creates the objects of one undeletion, or tries them in a dry run.
 
 mod checks;
+mod writes;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -9,18 +10,17 @@ use std::time::Duration;
 use api_base::status::{Reason, Status};
 use api_base::tables::read::{items, text};
 use archive::{Journal, format_time};
-use registry::{
-    CreateOptions, Input, PatchKind, PatchOptions, RequestContext, ServedResource, Target, object,
-};
+use registry::{Target, object};
 use schema::Value;
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout_at};
 use values::selector::LabelSelector;
 
+use super::super::PastReader;
+use super::super::access::ObjectVerb;
 use super::super::keys::ObjectKey;
-use super::super::{PastReader, require};
-use super::kinds;
 use super::plan::{Candidate, EarlierAttempt};
+use super::{kinds, shorten_note};
 
 /// How long a restored definition may take to be served, and a quota to be counted.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,6 +33,8 @@ pub(super) enum Obstacle {
     Exists,
     Skipped(String),
     Failed(Status),
+    /// A write may or may not have taken effect, so no other write may follow it.
+    Unknown(Status),
 }
 
 impl From<Status> for Obstacle {
@@ -114,7 +116,7 @@ impl<'a> Undeletion<'a> {
             Some(EarlierAttempt::Unowned(uid))
                 if self.check_owners_return(key, &value).await.is_ok() =>
             {
-                require(&self.reader.context, "patch", key.acted_on()).await?;
+                self.reader.request(ObjectVerb::Patch, key).check().await?;
                 self.attach_later(key, &uid, &value["metadata"]["ownerReferences"]);
                 return Ok("it is back already, and only lacks its owner references".to_owned());
             }
@@ -124,7 +126,6 @@ impl<'a> Undeletion<'a> {
             .filter(|_| self.containers.contains(key.namespace) && !self.dry_run);
         match (self.create_again(key, value).await, settings) {
             (Err(Obstacle::Exists), Some(settings)) => {
-                require(&self.reader.context, "patch", key.acted_on()).await?;
                 self.patch(key, &settings).await?;
                 Ok("a controller has created it first, so its former tokens do not work".to_owned())
             }
@@ -150,19 +151,20 @@ impl<'a> Undeletion<'a> {
 
     /// Completes the objects that precede their owners, and returns a note for each that stays
     /// without them.
-    pub(super) async fn attach_to_owners(&self) -> Vec<String> {
+    pub(super) async fn attach_to_owners(&self) -> Result<Vec<String>, Status> {
         let mut notes = Vec::new();
         for (key, mut patch) in self.unowned.clone() {
             self.replace_owner_uids(&mut patch);
             let (key, patch) = (&key, &patch);
             let attached = match self.check_namespace_and_owners(key, patch).await {
-                Ok(()) if !self.dry_run => self.patch(key, patch).await.map_err(Obstacle::Failed),
+                Ok(()) => self.patch(key, patch).await,
                 checked => checked,
             };
             let reason = match attached {
                 Err(Obstacle::Skipped(reason)) => reason,
-                Err(Obstacle::Failed(status)) => status.message,
-                _ => continue,
+                Err(Obstacle::Failed(status)) => shorten_note(&status.message),
+                Err(Obstacle::Unknown(status)) => return Err(status),
+                Ok(()) | Err(Obstacle::Exists) => continue,
             };
             notes.push(format!(
                 "{}/{} comes back without an owner: {reason}",
@@ -170,24 +172,7 @@ impl<'a> Undeletion<'a> {
                 key.name
             ));
         }
-        notes
-    }
-
-    async fn patch(&self, key: &ObjectKey<'_>, patch: &Value) -> Result<(), Status> {
-        let PastReader { registry, context, .. } = self.reader;
-        let resource = self.find_served(key, "v1").ok_or_else(Status::no_such_path)?;
-        let target = Target {
-            resource,
-            namespace: key.namespace.to_owned(),
-            name: key.name.to_owned(),
-            subresource: None,
-        };
-        let context = RequestContext { options: Arc::new(json!({})), ..context.clone() };
-        let (patch, options) = (patch.to_string(), PatchOptions::default());
-        registry
-            .patch(&context, &target, PatchKind::Merge, patch.as_bytes(), &options)
-            .await
-            .map(drop)
+        Ok(notes)
     }
 
     async fn create_again(
@@ -231,7 +216,7 @@ impl<'a> Undeletion<'a> {
         if key.group == "apps" && !kinds::runs_for_owner(key) {
             let scope = (key.plural.to_owned(), key.namespace.to_owned());
             self.selectors.entry(scope).or_default().push(kinds::read_selector(&value));
-            self.attach_runs(uid).await;
+            self.attach_runs(uid).await?;
         }
         if kinds::is_container(key) {
             self.containers.insert(key.name.to_owned());
@@ -250,35 +235,37 @@ impl<'a> Undeletion<'a> {
     }
 
     /// Attaches the steps of a rollout at once, so that the next workload cannot adopt them. A
-    /// failed patch is repeated at the end.
-    async fn attach_runs(&mut self, owner: &str) {
+    /// rejected patch is repeated at the end.
+    async fn attach_runs(&mut self, owner: &str) -> Result<(), Obstacle> {
         let is_run = |(key, patch): &mut (ObjectKey<'_>, Value)| {
             kinds::runs_for_owner(key)
                 && items(patch, "metadata.ownerReferences").iter().all(|it| it["uid"] == owner)
         };
         for (key, patch) in Vec::from_iter(self.unowned.extract_if(.., is_run)) {
-            if !self.dry_run && self.patch(&key, &patch).await.is_err() {
-                self.unowned.push((key, patch));
+            match self.patch(&key, &patch).await {
+                Ok(()) => {}
+                unknown @ Err(Obstacle::Unknown(_)) => return unknown,
+                Err(_) => self.unowned.push((key, patch)),
             }
         }
+        Ok(())
     }
 
     /// Runs a dry run, and returns a note unless it passes. Its rejection is certain only for the
     /// first object, because webhooks and policies cannot see the objects that would precede it.
     async fn preview(
         &self,
-        dry_run: impl Future<Output = Result<(), Status>>,
-    ) -> Result<Option<String>, Status> {
+        dry_run: impl Future<Output = Result<(), Obstacle>>,
+    ) -> Result<Option<String>, Obstacle> {
         let deadline = self.began + DRY_RUNS_TIMEOUT;
         let result =
             if Instant::now() < deadline { timeout_at(deadline, dry_run).await.ok() } else { None };
         match result {
             None => Ok(Some("there was no time for its dry run".to_owned())),
-            Some(Ok(())) => Ok(None),
-            Some(Err(status)) if self.restored.is_empty() => Err(status),
-            Some(Err(status)) => {
+            Some(Err(Obstacle::Failed(status))) if !self.restored.is_empty() => {
                 Ok(Some(format!("it MAY FAIL, as in a dry run: {}", status.message)))
             }
+            Some(result) => result.map(|()| None),
         }
     }
 
@@ -299,41 +286,6 @@ impl<'a> Undeletion<'a> {
         Ok(false)
     }
 
-    /// Creates an object, if necessary without the addresses that another object has taken.
-    async fn create_or_reallocate(
-        &self,
-        key: &ObjectKey<'_>,
-        target: &Target,
-        value: &mut Value,
-        notes: &mut Vec<String>,
-    ) -> Result<(), Status> {
-        while let Err(status) = self.create(target, value, self.dry_run).await {
-            notes.push(kinds::give_up_allocation(key, value, &status).ok_or(status)?.to_owned());
-        }
-        Ok(())
-    }
-
-    async fn create(&self, target: &Target, value: &Value, dry_run: bool) -> Result<(), Status> {
-        let context = RequestContext {
-            undeleted: Some(Arc::new(value.clone())),
-            assumed: Some(Arc::clone(&self.assumed)),
-            options: Arc::new(if dry_run { json!({"dryRun": ["All"]}) } else { json!({}) }),
-            ..self.reader.context.clone()
-        };
-        let mut input = Input { value: value.clone(), ..Input::default() };
-        object::metadata_mut(&mut input.value).remove("resourceVersion");
-        let options = CreateOptions { dry_run, ..CreateOptions::default() };
-        self.reader.registry.create(&context, target, input, &options).await.map(drop)
-    }
-
-    fn find_served(&self, key: &ObjectKey<'_>, preferred: &str) -> Option<Arc<ServedResource>> {
-        let catalogue = self.reader.registry.catalogue();
-        let all = catalogue.resources().iter();
-        all.filter(|it| (it.group(), it.plural()) == (key.group, key.plural))
-            .max_by_key(|it| (it.facts.version.as_str() == preferred, it.is_stored_version()))
-            .cloned()
-    }
-
     /// Finds a served version, and converts the object to it if that is not its own. Returns `None`
     /// in a preview if the resource is only served after the undeletion.
     async fn find_target(
@@ -344,7 +296,7 @@ impl<'a> Undeletion<'a> {
         let version = text(value, "apiVersion").rsplit('/').next().unwrap_or_default().to_owned();
         let (name, deadline) = (key.resource(), Instant::now() + CONTROLLER_TIMEOUT);
         loop {
-            if let Some(resource) = self.find_served(key, &version) {
+            if let Some(resource) = self.reader.find_served(key, &version) {
                 if resource.facts.version.as_str() != version {
                     *value =
                         resource.convert_stored_custom(value.take()).await?.ok_or_else(|| {
