@@ -16,6 +16,9 @@ use values::quantity::Quantity;
 use values::usage::{Amounts, ResourceSide, resources_of_spec};
 
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
+/// The number of violations after which no more containers are checked. Each container can violate
+/// every limit.
+const VIOLATIONS_MAX: usize = 1000;
 /// The container lists of a pod, each with the term that the annotation uses for its containers.
 const CONTAINERS: [(&str, &str); 2] =
     [("containers", "container"), ("initContainers", "init container")];
@@ -174,6 +177,9 @@ fn pod_violations(pod: &Value, range: &[Value]) -> Vec<String> {
                     limits: amounts_of(ResourceSide::Limits),
                 };
                 demand.check("Container", limit, &mut faults);
+                if faults.len() >= VIOLATIONS_MAX {
+                    return faults;
+                }
             }
         }
         if limit["type"] == "Pod" {

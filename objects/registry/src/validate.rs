@@ -11,7 +11,7 @@ use super::{Registry, object, quantities};
 
 /// The maximum number of warnings to keep, which is already more than the headers of a response can
 /// hold.
-const WARNINGS_MAX: usize = 1000;
+pub const WARNINGS_MAX: usize = 1000;
 
 impl Registry {
     /// Validates a prepared object, first on its own and then with the kind's behaviour, and adds

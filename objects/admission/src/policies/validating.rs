@@ -24,6 +24,7 @@ use crate::static_manifests::StaticSource;
 /// that list.
 const VIOLATIONS: &str = "validation.policy.admission.k8s.io/validation_failure";
 const VIOLATIONS_MAX: usize = 50;
+const WARNING_BYTES_MAX: usize = 1 << 20;
 
 /// The ValidatingAdmissionPolicy admission plugin.
 #[derive(Debug)]
@@ -37,6 +38,7 @@ pub(crate) struct ValidatingAdmissionPolicy {
 struct Enforcement {
     denials: Vec<PolicyDenial>,
     warnings: Vec<String>,
+    warning_bytes: usize,
     /// Violations for the audit log, as JSON.
     audited: Vec<String>,
     /// The distinct values of each audit annotation.
@@ -154,11 +156,18 @@ impl Enforcement {
         let (policy, binding) = (&invocation.policy.name, &invocation.binding.name);
         let PolicyViolation { index, message, reason, .. } = violation;
         match action {
+            // The response has only the first denial and the first warnings.
+            "Deny" if !self.denials.is_empty() => {}
+            "Warn" if self.warning_bytes >= WARNING_BYTES_MAX => {}
             "Deny" => self.denials.push(invocation.denial(message.clone(), *reason)),
-            "Warn" => self.warnings.push(format!(
-                "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding \
-                 '{binding}': {message}"
-            )),
+            "Warn" => {
+                let warning = format!(
+                    "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding \
+                     '{binding}': {message}"
+                );
+                self.warning_bytes += warning.len();
+                self.warnings.push(warning);
+            }
             _ if self.audited.len() < VIOLATIONS_MAX => {
                 let (message, actions) = (json!(message), json!(invocation.binding.actions));
                 self.audited.push(format!(

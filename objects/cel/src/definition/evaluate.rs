@@ -23,6 +23,8 @@ const NAME_CHARS_MAX: usize = 1024;
 /// The maximum number of errors kept for the changed fields of an object, and separately for the
 /// unchanged fields.
 const FAULTS_MAX: usize = 2000;
+/// The size of those errors after which no more are kept. Each can repeat a long message or value.
+const FAULT_BYTES_MAX: usize = 2 << 20;
 
 /// The state of a field before the write.
 #[derive(Clone, Copy)]
@@ -55,8 +57,8 @@ enum MessageCostError {
 struct RuleRun<'r> {
     budget: u64,
     faults: &'r mut Vec<RuleFault>,
-    /// The numbers of errors found in changed fields and in unchanged fields.
-    counts: [usize; 2],
+    /// The number and the size of the errors kept, for changed fields and for unchanged fields.
+    kept: [(usize, usize); 2],
 }
 
 impl SchemaRules {
@@ -65,7 +67,7 @@ impl SchemaRules {
     #[must_use]
     pub fn evaluate(&self, object: &Json, old: Option<&Json>) -> Vec<RuleFault> {
         let mut faults = Vec::new();
-        let mut run = RuleRun { budget: OBJECT_COST_MAX, faults: &mut faults, counts: [0; 2] };
+        let mut run = RuleRun { budget: OBJECT_COST_MAX, faults: &mut faults, kept: [(0, 0); 2] };
         let before = Before { value: old, is_unchanged: old == Some(object) };
         // Errors that were found before the evaluation stopped are kept.
         let _ = run.node(&self.root, "", object, before);
@@ -96,7 +98,7 @@ impl NodeRules<'_> {
     pub fn evaluate_default(self, path: &str, default: &Json, budget: &mut u64) -> Vec<RuleFault> {
         let (mut faults, available) = (Vec::new(), *budget);
         for value in [Some(default), None] {
-            let mut run = RuleRun { budget: available, faults: &mut faults, counts: [0; 2] };
+            let mut run = RuleRun { budget: available, faults: &mut faults, kept: [(0, 0); 2] };
             let outcome = run.node(self.0, path, default, Before { value, is_unchanged: false });
             *budget = if outcome.is_ok() { run.budget.min(*budget) } else { 0 };
             if !faults.is_empty() {
@@ -240,9 +242,13 @@ impl RuleRun<'_> {
     }
 
     fn report(&mut self, fault: RuleFault) {
-        let count = &mut self.counts[usize::from(fault.is_unchanged)];
-        *count += 1;
-        if *count <= FAULTS_MAX {
+        let (count, bytes) = &mut self.kept[usize::from(fault.is_unchanged)];
+        if *count < FAULTS_MAX && *bytes < FAULT_BYTES_MAX {
+            *count += 1;
+            *bytes += fault.path.len() + fault.detail.len();
+            if let Some(FaultValue::Json(value)) = &fault.value {
+                *bytes += value.to_string().len();
+            }
             self.faults.push(fault);
         }
     }

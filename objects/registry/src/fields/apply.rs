@@ -346,6 +346,12 @@ fn conflict_error(conflicts: &[Ownership]) -> Status {
     };
     let status = Status::plain(409, Reason::Conflict, message);
     let causes = fields.iter().flat_map(|(owner, paths)| paths.iter().map(move |it| (owner, it)));
+    // Each cause repeats its owner, whose name can be much longer than the path.
+    let mut owner_bytes = 0;
+    let causes = causes.take_while(|(owner, _)| {
+        owner_bytes += owner.len();
+        owner_bytes <= CONFLICT_BYTES_MAX
+    });
     causes.fold(status, |status, (owner, path)| {
         status.with_cause("FieldManagerConflict", format!("conflict with {owner}"), path)
     })

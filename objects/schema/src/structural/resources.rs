@@ -6,18 +6,26 @@ use values::formats;
 use super::faults::FAULTS_MAX;
 use super::{AdditionalProperties, Fault, SchemaPath, StructuralSchema};
 use crate::Value;
+use crate::decode::FINDINGS_BYTES_MAX;
 use crate::typed;
 use crate::types::Schema;
 
 impl StructuralSchema {
     /// Normalizes the metadata of all embedded resources, and returns the paths of the unknown
-    /// metadata fields that were dropped.
+    /// metadata fields that were dropped. The list is cut off after about 1 MiB of text.
     ///
     /// *Errors*: the metadata contains a value of the wrong type.
     pub fn normalize_resources(&self, object: &mut Value) -> Result<Vec<String>, Fault> {
         let mut dropped = Vec::new();
+        let mut bytes = 0;
         self.each_resource(&SchemaPath::Root(""), object, &mut |at, resource| {
-            normalize(at, resource, &mut dropped)
+            normalize(at, resource, &mut |place, path| {
+                if bytes < FINDINGS_BYTES_MAX {
+                    let path = format!("{}.{path}", place.text());
+                    bytes += path.len();
+                    dropped.push(path);
+                }
+            })
         })?;
         dropped.sort_unstable();
         Ok(dropped)
@@ -27,7 +35,7 @@ impl StructuralSchema {
     /// earlier schema may have allowed, are dropped, so that the object can still be updated.
     pub fn repair_resources(&self, object: &mut Value) {
         let repaired = self.each_resource(&SchemaPath::Root(""), object, &mut |at, resource| {
-            let is_valid = |mut part: Value| normalize(at, &mut part, &mut Vec::new()).is_ok();
+            let is_valid = |mut part: Value| normalize(at, &mut part, &mut |_, _| {}).is_ok();
             let Value::Object(fields) = resource else { return Ok(()) };
             fields.retain(|name, value| match (name.as_str(), value) {
                 ("apiVersion" | "kind", value) => value.is_string(),
@@ -41,7 +49,7 @@ impl StructuralSchema {
             });
             // Compat: metadata that is not an object is kept.
             let has_metadata = resource["metadata"].is_object();
-            if has_metadata { normalize(at, resource, &mut Vec::new()) } else { Ok(()) }
+            if has_metadata { normalize(at, resource, &mut |_, _| {}) } else { Ok(()) }
         });
         debug_assert!(repaired.is_ok(), "only valid fields remain");
     }
@@ -113,7 +121,7 @@ impl StructuralSchema {
 fn normalize(
     at: &SchemaPath<'_>,
     resource: &mut Value,
-    dropped: &mut Vec<String>,
+    note_dropped: &mut dyn FnMut(&SchemaPath<'_>, &str),
 ) -> Result<(), Fault> {
     for name in ["apiVersion", "kind"] {
         if let Some(value) = resource.get(name).filter(|value| !value.is_string()) {
@@ -124,11 +132,9 @@ fn normalize(
     let schema = Schema::builtin();
     let Some(id) = schema.named("meta/v1.ObjectMeta") else { return Ok(()) };
     let place = at.field("metadata");
-    let prefix = format!("unknown field \"{}.", place.text());
     let unknown = typed::unknown_fields(schema, id, metadata).into_iter();
     let path = |finding: String| Some(finding.split_once('"')?.1.trim_end_matches('"').to_owned());
-    let prefix = prefix.trim_start_matches("unknown field \"");
-    dropped.extend(unknown.filter_map(path).map(|path| format!("{prefix}{path}")));
+    unknown.filter_map(path).for_each(|path| note_dropped(&place, &path));
     let original = metadata.clone();
     *metadata = typed::normalize(schema, id, metadata.take())
         .map_err(|error| Fault::invalid(&place, original, error.message))?;

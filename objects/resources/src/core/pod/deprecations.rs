@@ -96,6 +96,10 @@ pub(crate) fn warn_node_term(term: &At, checks_values: bool, warnings: &mut Vec<
             warnings.push(format!("{}: {} is {message}", key.path(), key.text()));
         }
         for value in expression.at("values").items().filter(|_| checks_values) {
+            // A value of one byte has a warning of several hundred.
+            if warnings.len() >= registry::WARNINGS_MAX {
+                return;
+            }
             for fault in formats::label_value(value.text()) {
                 warnings.push(format!("{}: {} is invalid, {fault}", value.path(), value.text()));
             }

@@ -2,6 +2,7 @@
 //! else.
 
 use std::collections::HashSet;
+use std::ops::ControlFlow;
 
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
@@ -14,6 +15,8 @@ use super::{apparmor, gated};
 const MUTABLE_FIELDS: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,\
     `spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),\
     `spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
+/// The size at which the list of changed fields in an error ends.
+const DIFF_BYTES_MAX: usize = 64 << 10;
 
 /// Validates an update of a pod.
 pub(super) fn validate(new: &At, old: &At, errors: &mut FieldErrors) {
@@ -122,12 +125,14 @@ fn only_mutable_fields_differ(new: &Value, old: &Value) -> bool {
 
 /// Returns one line for each field that differs, with its old and its new value.
 fn format_diff(old: &Value, new: &Value) -> String {
-    let mut lines = Vec::new();
-    collect_diff(old, new, "", &mut lines);
-    lines.join("\n") + "\n"
+    let mut lines = String::new();
+    if collect_diff(old, new, "", &mut lines).is_break() {
+        lines.push_str("  further changes are not shown\n");
+    }
+    lines
 }
 
-fn collect_diff(old: &Value, new: &Value, path: &str, lines: &mut Vec<String>) {
+fn collect_diff(old: &Value, new: &Value, path: &str, lines: &mut String) -> ControlFlow<()> {
     match (old, new) {
         (Value::Object(one), Value::Object(other)) => {
             let added = other.keys().filter(|key| !one.contains_key(*key));
@@ -137,17 +142,19 @@ fn collect_diff(old: &Value, new: &Value, path: &str, lines: &mut Vec<String>) {
                     &new[key.as_str()],
                     &format!("{path}.{key}"),
                     lines,
-                );
+                )?;
             }
         }
         (Value::Array(one), Value::Array(other)) if one.len() == other.len() => {
             for (index, (old_item, new_item)) in one.iter().zip(other).enumerate() {
-                collect_diff(old_item, new_item, &format!("{path}[{index}]"), lines);
+                collect_diff(old_item, new_item, &format!("{path}[{index}]"), lines)?;
             }
         }
         _ if old == new => {}
-        _ => lines.push(format!("  {}: {old} -> {new}", path.trim_start_matches('.'))),
+        _ if lines.len() >= DIFF_BYTES_MAX => return ControlFlow::Break(()),
+        _ => lines.push_str(&format!("  {}: {old} -> {new}\n", path.trim_start_matches('.'))),
     }
+    ControlFlow::Continue(())
 }
 
 /// Restores everything from the old pod except its ephemeral containers.
