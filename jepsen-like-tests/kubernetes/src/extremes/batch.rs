@@ -1,17 +1,18 @@
 //! Runs a batch of cases through the object lifecycle: create, list, update and delete. The
-//! controllers get time to react after each step.
+//! controllers get time to react after each step. The history of these changes is read at the end.
 //!
 //! Must not know: how cases are chosen, or what happens after a failure.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
 use schema::types::Shape;
 use serde_json::{Value, json};
 
 use super::ExtremeCase;
-use super::cluster::DevCluster;
+use super::cluster::{DevCluster, HISTORY};
 use crate::client::ApiHttpResponse;
 use crate::diff::steps::TABLE;
 use crate::fields::request::{JsonRequest, ObjectName};
@@ -52,6 +53,7 @@ pub(super) struct CaseBatch<'a> {
     namespace: String,
     /// The path of each stored object, and the patch that changes it.
     objects: Vec<(String, Value)>,
+    pub(super) reads_history: bool,
     /// The result of each case that was started.
     pub(super) admissions: Vec<Admission>,
 }
@@ -60,7 +62,13 @@ impl<'a> CaseBatch<'a> {
     /// Creates a batch. `number` must not have been used on this cluster before.
     pub(super) fn new(cluster: &'a mut DevCluster, number: u32) -> Self {
         let namespace = format!("batch-{number}");
-        Self { cluster, namespace, objects: Vec::new(), admissions: Vec::new() }
+        Self {
+            cluster,
+            namespace,
+            objects: Vec::new(),
+            reads_history: true,
+            admissions: Vec::new(),
+        }
     }
 
     /// Runs as many of the first cases as fit into a batch.
@@ -92,6 +100,7 @@ impl<'a> CaseBatch<'a> {
     }
 
     async fn run_steps(&mut self, cases: &[ExtremeCase<'_>]) -> Result<()> {
+        let began = Instant::now();
         self.cluster.create_namespace(&self.namespace).await?;
         for case in cases {
             let admission = self.write(case, false).await;
@@ -107,9 +116,20 @@ impl<'a> CaseBatch<'a> {
         for (path, patch) in &self.objects {
             self.send(&JsonRequest::patch(path, patch.clone())).await?;
         }
+        let changed = Instant::now();
         self.cluster.check().await?;
         self.delete_objects().await?;
-        self.cluster.wait_until_idle().await
+        self.cluster.wait_until_idle().await?;
+        // A period that ends now would have to wait for the archive.
+        if self.reads_history { self.read_history(began, changed).await } else { Ok(()) }
+    }
+
+    async fn read_history(&self, since: Instant, until: Instant) -> Result<()> {
+        let [since, until] = [since, until].map(|time| time.elapsed().as_millis());
+        let path = format!("{HISTORY}?objects=true&since={since}ms&until={until}ms");
+        let response = self.cluster.client.send("GET", &path, &[], Bytes::new()).await?;
+        ensure!(response.status.is_success(), "{} (in response to {path})", message(&response));
+        Ok(())
     }
 
     async fn write(&mut self, case: &ExtremeCase<'_>, is_dry_run: bool) -> Result<Admission> {

@@ -22,7 +22,7 @@ use crate::process::{Process, Programs, free_ports};
 use crate::workload::get;
 
 const MEMORY_BYTES_MAX: u64 = 2 << 30;
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 /// The controllers count as idle when the store's revision stays the same for this long.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Some values keep a controller busy for ever, so the wait for idle controllers has a limit.
@@ -32,6 +32,7 @@ const IDLE_CHECKS_MAX: usize = 40;
 const FORBIDDEN_IN_LOG: [&str; 4] =
     ["panicked", "cannot read", "overflowed its stack", "memory allocation of"];
 
+pub(super) const HISTORY: &str = "/apis/past.engram.dev/v1/history";
 const CANARY: &str = "/apis/apps/v1/namespaces/default/deployments/canary";
 
 /// A cluster with a Deployment, the canary, that must keep rolling.
@@ -49,16 +50,18 @@ impl DevCluster {
         let folder = tempfile::tempdir()?;
         let data = folder.path().join("data");
         let (store_port, port) = (programs::free_port_with(&[1])?, free_ports(1)?[0]);
-        let mut command = programs::with_this_thread(Path::new("prlimit"));
-        command.arg(format!("--data={MEMORY_BYTES_MAX}")).arg(&programs.engram);
-        command.args(["dev", "--data-dir"]).arg(&data).env("RUST_BACKTRACE", "0");
+        let mut command = limit_memory(programs)?;
+        command.args(["dev", "--history", "--data-dir"]).arg(&data);
         command.args([format!("--client-port={store_port}"), format!("--kube-port={port}")]);
         let mut process = Process::start("engram dev", command, &folder.path().join("output"))?;
         let client = pause::until("engram dev is ready", TIMEOUT, async || {
             if let Some(ended) = process.ended() {
                 return Ok(Err(ended));
             }
-            connect(&data, port).await.map(Ok).map_err(|error| format!("{error:#}"))
+            connect(&data.join("kubeconfig"), port)
+                .await
+                .map(Ok)
+                .map_err(|error| format!("{error:#}"))
         });
         let client = client.await?.map_err(anyhow::Error::msg)?;
         let logs = vec![File::open(process.log())?, File::open(data.join("n1.log"))?];
@@ -68,6 +71,7 @@ impl DevCluster {
     }
 
     async fn create_fixtures(&mut self) -> Result<()> {
+        self.wait_for("/api/v1/namespaces/default/serviceaccounts/default", |_| true).await?;
         // The canary must not be scheduled to a Node that a case has created.
         let labels = json!({"app": "canary"});
         let node = self.wait_for("/api/v1/nodes", |list| list["items"][0].is_object()).await?;
@@ -81,6 +85,8 @@ impl DevCluster {
         JsonRequest::patch(&format!("/api/v1/nodes/{node}"), label).require(&self.client).await?;
         let create = JsonRequest::post(CANARY.trim_end_matches("/canary"), canary);
         create.require(&self.client).await?;
+        // The archive is readable once it has its first snapshot.
+        self.wait_for(&format!("{HISTORY}?resource=secrets"), |_| true).await?;
         request::create_fixtures(&self.client).await
     }
 
@@ -166,16 +172,24 @@ impl DevCluster {
     }
 }
 
+/// Returns a command that runs Engram under the memory limit.
+pub(super) fn limit_memory(programs: &Programs) -> Result<std::process::Command> {
+    let mut command = programs::with_this_thread(Path::new("prlimit"));
+    command.arg(format!("--data={MEMORY_BYTES_MAX}")).arg(std::path::absolute(&programs.engram)?);
+    command.env("RUST_BACKTRACE", "0");
+    Ok(command)
+}
+
 /// Returns a client with the administrator's certificate once the API server serves requests.
-async fn connect(data: &Path, port: u16) -> Result<Client> {
-    let config: Value = serde_saphyr::from_str(&std::fs::read_to_string(data.join("kubeconfig"))?)?;
+pub(super) async fn connect(kubeconfig: &Path, port: u16) -> Result<Client> {
+    let config: Value = serde_saphyr::from_str(&std::fs::read_to_string(kubeconfig)?)?;
     let decode = |name: &str| -> Result<Vec<u8>> {
         let text = config["users"][0]["user"][name].as_str();
         Ok(STANDARD.decode(text.with_context(|| format!("the kubeconfig has no {name}"))?)?)
     };
     let (certificate, key) = (decode("client-certificate-data")?, decode("client-key-data")?);
     let client = Client::with_certificate(port, &certificate, &key)?;
-    get(&client, "/api/v1/namespaces/default/serviceaccounts/default").await?;
+    get(&client, "/api/v1/namespaces/default").await?;
     let status = client.send("GET", "/readyz", &[], Bytes::new()).await?.status;
     ensure!(status.is_success(), "/readyz: {status}");
     Ok(client)

@@ -5,6 +5,7 @@
 
 mod batch;
 mod cluster;
+mod descriptions;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +53,12 @@ pub struct ExtremesFlags {
     explain: bool,
 }
 
+impl ExtremesFlags {
+    fn selects(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|it| programs::glob(&format!("*{it}*"), name))
+    }
+}
+
 /// One value for one field.
 #[derive(Clone)]
 struct ExtremeCase<'a> {
@@ -72,13 +79,22 @@ pub async fn run(programs: &Programs, flags: &ExtremesFlags) -> Result<()> {
     let paths = fields::all();
     let mut cases = choose_cases(&paths, flags);
     flags.shard.retain(&mut cases);
-    ensure!(!cases.is_empty(), "no case has such a name");
+    let mut described = descriptions::CASES.to_vec();
+    described.retain(|(name, _)| flags.shard.is_first() && flags.selects(name));
+    ensure!(!cases.is_empty() || !described.is_empty(), "no case has such a name");
     println!("{} values; the schema has {} writable fields", cases.len(), paths.len());
     if flags.explain {
         return CaseBatch::new(&mut DevCluster::start(programs).await?, 0).explain(&cases).await;
     }
-    let mut runner = BatchRunner { programs, cluster: None, batches: 0 };
+    let mut runner =
+        BatchRunner { programs, cluster: None, batches: 0, is_sample: flags.sample.is_some() };
     let mut tally = ExtremesTally::default();
+    for (name, case) in described {
+        tally.sent += 1;
+        if let Err(failure) = descriptions::run(programs, case).await {
+            tally.report([name.to_owned()], &format!("{name}: {failure:#}"));
+        }
+    }
     let mut rest = &cases[..];
     while !rest.is_empty() && tally.failures.len() < FAILURES_MAX {
         let (admissions, failure) = runner.run(rest).await?;
@@ -93,7 +109,7 @@ pub async fn run(programs: &Programs, flags: &ExtremesFlags) -> Result<()> {
         let Some(failure) = failure else { continue };
         let is_new = !tally.failures.contains_key(&signature(&failure));
         let causes = if is_new { runner.narrow_down(batch, &failure).await? } else { batch };
-        tally.report(causes, &failure);
+        tally.report(causes.iter().map(ExtremeCase::name), &failure);
     }
     // The deletions of the last batch have not been checked yet.
     if let Some(cluster) = &mut runner.cluster {
@@ -108,21 +124,20 @@ pub async fn run(programs: &Programs, flags: &ExtremesFlags) -> Result<()> {
 /// a container's `name`, gets all values at its first path and one random value at each other path.
 fn choose_cases<'a>(paths: &'a [FieldPath], flags: &ExtremesFlags) -> Vec<ExtremeCase<'a>> {
     let mut random = ChaCha8Rng::seed_from_u64(flags.seed);
-    let patterns: Vec<_> = flags.only.iter().map(|only| format!("*{only}*")).collect();
     let (mut cases, mut declarations) = (Vec::new(), BTreeSet::new());
     let mut number = 0;
     for path in paths {
         let mut values = Extreme::all_for(path);
         let is_first = declarations.insert(path.declaration());
         if flags.explain {
-            values.truncate(usize::from(is_first || !patterns.is_empty()));
-        } else if patterns.is_empty() && !is_first && !is_numeric(&path.field().shape) {
+            values.truncate(usize::from(is_first || !flags.only.is_empty()));
+        } else if flags.only.is_empty() && !is_first && !is_numeric(&path.field().shape) {
             values = values[1..].choose(&mut random).cloned().into_iter().collect();
         }
         for value in values {
             number += 1;
             let case = ExtremeCase { path, value, number };
-            if patterns.is_empty() || patterns.iter().any(|it| programs::glob(it, &case.name())) {
+            if flags.selects(&case.name()) {
                 cases.push(case);
             }
         }
@@ -155,6 +170,7 @@ struct BatchRunner<'a> {
     programs: &'a Programs,
     cluster: Option<DevCluster>,
     batches: u32,
+    is_sample: bool,
 }
 
 impl BatchRunner<'_> {
@@ -166,6 +182,8 @@ impl BatchRunner<'_> {
         };
         self.batches += 1;
         let mut batch = CaseBatch::new(&mut cluster, self.batches);
+        // An unoptimized server needs seconds for each history.
+        batch.reads_history = !self.is_sample || self.batches == 1;
         let mut result = batch.run(cases).await;
         let admissions = batch.admissions;
         if result.is_ok() && self.batches.is_multiple_of(BATCHES_PER_CLUSTER) {
@@ -214,18 +232,18 @@ impl ExtremesTally {
         let reached = self.reached.entry(case.path.name()).or_default();
         match admission {
             Admission::Accepted => *reached = true,
-            Admission::Failed(failure) => self.report(std::slice::from_ref(case), &failure),
+            Admission::Failed(failure) => self.report([case.name()], &failure),
             Admission::Dropped | Admission::Rejected(_) => {}
         }
     }
 
     /// Prints a failure the first time that it occurs.
-    fn report(&mut self, causes: &[ExtremeCase<'_>], failure: &str) {
+    fn report(&mut self, causes: impl IntoIterator<Item = String>, failure: &str) {
         let count = self.failures.entry(signature(failure)).or_default();
         *count += 1;
         if *count == 1 {
             let flags: String =
-                causes.iter().map(|it| format!(" --only '{}'", it.name())).collect();
+                causes.into_iter().map(|name| format!(" --only '{name}'")).collect();
             println!("FAILED: {failure:.2000}\n  again: engram-kubernetes extremes{flags}");
         }
     }

@@ -12,6 +12,10 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
+    pub(crate) fn is_first(self) -> bool {
+        self.number == 1
+    }
+
     /// Removes the cases of all other shards.
     pub(crate) fn retain<T>(self, cases: &mut Vec<T>) {
         let total = cases.len();
