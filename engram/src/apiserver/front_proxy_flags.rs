@@ -62,9 +62,13 @@ pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions> {
     if !uid.is_empty() && !uid.iter().any(|name| name.eq_ignore_ascii_case("X-Remote-Uid")) {
         bail!("--requestheader-uid-headers must contain X-Remote-Uid");
     }
+    let allowed_names = given.list("requestheader-allowed-names");
+    if allowed_names.is_empty() && given.non_empty("requestheader-allowed-names").is_some() {
+        bail!("--requestheader-allowed-names has only blank names, which would allow any name");
+    }
     let headers = given.existing_file("requestheader-client-ca-file")?.map(|ca| RequestHeaders {
         ca,
-        allowed_names: given.list("requestheader-allowed-names"),
+        allowed_names,
         user: given.list("requestheader-username-headers"),
         uid,
         group: given.list("requestheader-group-headers"),

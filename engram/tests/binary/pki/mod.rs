@@ -9,6 +9,7 @@ mod distributions;
 mod egress;
 mod envtest;
 mod fabric8;
+mod front_proxy;
 mod identities;
 mod key_encodings;
 mod login;

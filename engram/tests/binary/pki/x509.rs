@@ -94,10 +94,20 @@ impl Issuer {
         let key = KeyPair::generate().expect("a key");
         let pair = Pair { certificate: String::new(), key: key.serialize_pem() };
         let mut ca = Issuer { name: name(&[cn(common_name)]), key, pair };
-        let is_ca = der(0x30, &[b"\x06\x03\x55\x1d\x13", &der(4, &[b"\x30\x03\x01\x01\xff"])]);
-        let key = ca.key.subject_public_key_info();
-        ca.pair.certificate = ca.certify(&ca.name, &key, validity, &is_ca);
+        ca.pair.certificate = ca.certify_ca(&ca, validity);
         ca
+    }
+
+    /// Returns a CA that this CA has signed.
+    pub(super) fn intermediate(&self, common_name: &str) -> Self {
+        let mut ca = Self::new(common_name);
+        ca.pair.certificate = self.certify_ca(&ca, now() - DAY..now() + 3650 * DAY);
+        ca
+    }
+
+    pub(super) fn certify_ca(&self, ca: &Self, validity: Range<i64>) -> String {
+        let is_ca = der(0x30, &[b"\x06\x03\x55\x1d\x13", &der(4, &[b"\x30\x03\x01\x01\xff"])]);
+        self.certify(&ca.name, &ca.key.subject_public_key_info(), validity, &is_ca)
     }
 
     /// Returns a CA whose own certificate has version 1.

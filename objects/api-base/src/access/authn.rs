@@ -127,7 +127,9 @@ impl Authenticator {
     ) -> Result<User, BadCredential> {
         let verdict = certificates.verify(self.client_cas.current(), UnixTime::now());
         let mut is_invalid = verdict.user.is_err();
-        if let (Some(proxy), Some(names)) = (&verdict.proxy_name, &self.request_headers) {
+        if let (Some(proxy), Some(names)) = (&verdict.proxy_name, &self.request_headers)
+            && !(verdict.is_ambiguous && names.allowed_names.is_empty())
+        {
             if !names.allowed_names.is_empty() && !names.allowed_names.contains(proxy) {
                 is_invalid = true;
             } else if let Some(user) = names.user(headers).map_err(|_| BadCredential)? {

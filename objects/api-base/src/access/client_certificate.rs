@@ -22,6 +22,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::authn::BadCredential;
+use super::front_proxy::is_issued_to_proxy;
 use super::user::{CREDENTIAL_ID, User};
 
 /// The reloadable CA bundles that sign the certificates of users and of front proxies. Either
@@ -63,6 +64,8 @@ pub(crate) struct CertificateVerdict {
     pub(super) user: Result<Option<User>, BadCredential>,
     /// The certificate's common name, if the front proxy CA signed the certificate.
     pub(super) proxy_name: Option<String>,
+    /// Whether the front proxy CA trusts the certificate although it may belong to a user.
+    pub(super) is_ambiguous: bool,
     valid_during: Range<i64>,
     cas: ClientCas,
 }
@@ -106,6 +109,8 @@ impl ClientCertificates {
         if let (Some(Err(error)), None | Some(Err(_))) = (&as_user, &as_proxy) {
             tracing::warn!(%error, "rejected a client certificate");
         }
+        let is_ambiguous = matches!((&as_user, &as_proxy), (Some(Ok(_)), Some(Ok(_))))
+            && !is_issued_to_proxy(&self.chain[0], &cas.users, &cas.proxies);
         let user = match (self.chain.first(), as_user) {
             (Some(leaf), Some(Ok(subject))) => user_from_subject(&subject, leaf),
             (_, Some(Err(_))) => Err(BadCredential),
@@ -113,8 +118,13 @@ impl ClientCertificates {
             _ => Ok(None),
         };
         let proxy_name = as_proxy.and_then(Result::ok).map(|it| it.common_name().to_owned());
-        let verdict =
-            CertificateVerdict { user, proxy_name, valid_during: second..next_change, cas };
+        let verdict = CertificateVerdict {
+            user,
+            proxy_name,
+            is_ambiguous,
+            valid_during: second..next_change,
+            cas,
+        };
         Arc::clone(cached.insert(Arc::new(verdict)))
     }
 

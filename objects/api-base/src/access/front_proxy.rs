@@ -2,10 +2,12 @@
 //! the same kind of headers on requests to aggregated API servers.
 //!
 //! Invariant: the headers are trusted only on a connection whose certificate was signed by the
-//! front proxy CA.
+//! front proxy CA. Unless the proxies are listed by name, a certificate that was issued to a user
+//! is never taken for that of a proxy.
 
 use std::path::PathBuf;
 
+use credentials::{Certificate, TrustedCertificates, pem};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::headers::{self, UnreadableHeader};
@@ -42,6 +44,14 @@ impl RequestHeaders {
         Self { user, uid, group, extra_prefixes, ..Self::default() }
     }
 
+    /// Returns whether these settings cannot tell users from proxies: no names are required, and a
+    /// CA of the proxies is, or has signed, a CA of the users.
+    pub fn is_ambiguous(&self, users: &TrustedCertificates, proxies: &TrustedCertificates) -> bool {
+        self.allowed_names.is_empty()
+            && !self.user.is_empty()
+            && list_cas(users).iter().any(|ca| is_issued_by_any(ca, proxies))
+    }
+
     /// Returns the user that the headers identify, if any.
     pub(super) fn user(&self, headers: &HeaderMap) -> Result<Option<User>, UnreadableHeader> {
         // Compat: only the first value of each header is used, even if that value is empty.
@@ -73,6 +83,28 @@ impl RequestHeaders {
             start.eq_ignore_ascii_case(prefix).then_some(key)
         })
     }
+}
+
+/// Returns whether a certificate that both bundles trust was issued to a proxy: only the bundle of
+/// the proxies has its direct issuer.
+pub(super) fn is_issued_to_proxy(
+    leaf: &[u8],
+    users: &TrustedCertificates,
+    proxies: &TrustedCertificates,
+) -> bool {
+    Certificate::from_der(leaf)
+        .is_some_and(|leaf| is_issued_by_any(&leaf, proxies) && !is_issued_by_any(&leaf, users))
+}
+
+/// Compares keys, because a renewed CA has another certificate but trusts the same clients.
+fn is_issued_by_any(certificate: &Certificate, cas: &TrustedCertificates) -> bool {
+    let is_same = |ca: &Certificate| ca.key == certificate.key && ca.subject == certificate.subject;
+    list_cas(cas).iter().any(|ca| is_same(ca) || certificate.is_signed_by(ca))
+}
+
+fn list_cas(cas: &TrustedCertificates) -> Vec<Certificate> {
+    let all = pem::certificates(cas.to_pem().as_bytes()).unwrap_or_default();
+    all.iter().filter_map(|der| Certificate::from_der(der)).collect()
 }
 
 /// Adds the standard headers that identify `user`. *Errors*: one of the values is not valid in an

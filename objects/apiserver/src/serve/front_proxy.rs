@@ -14,6 +14,10 @@ use super::pki::{self, Pki, PkiError};
 pub(super) const CA: &str = "front-proxy-ca";
 /// The name of the front proxy's client certificate and files. Compat: the name that kubeadm uses.
 const CLIENT: &str = "front-proxy-client";
+/// The message for settings that cannot tell users from proxies.
+pub(super) const SHARED_CA: &str = "--requestheader-client-ca-file also trusts the certificates of \
+    users, who could then act as any other user; set --requestheader-allowed-names, or give the \
+    front proxy its own CA";
 
 /// The options for proxying to extension servers and for trusting authenticating proxies.
 #[derive(Debug, Clone, Default)]

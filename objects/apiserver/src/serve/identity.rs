@@ -62,6 +62,10 @@ impl ServerIdentity {
                 proxy_ca.filter(|_| own_proxy_ca.is_none()),
             )?,
         };
+        let (users, proxies) = (client_cas.users.current(), client_cas.proxies.current());
+        if front_proxy.headers.as_ref().is_some_and(|it| it.is_ambiguous(&users, &proxies)) {
+            return Err(ServeError::Option(front_proxy::SHARED_CA.to_owned()));
+        }
         if options.tokens.signing_key.is_none() {
             pki::create_token_key(cert_dir)?;
         }

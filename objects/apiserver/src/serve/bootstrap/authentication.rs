@@ -2,11 +2,13 @@
 //! to trust.
 //!
 //! Invariant: a server adds its own entries and removes only expired certificates, so that servers
-//! with different CAs can share a cluster during a CA rotation.
+//! with different CAs can share a cluster during a CA rotation. The exception is a CA with which
+//! extension servers would take users for proxies.
 
+use api_base::access::front_proxy::RequestHeaders;
 use api_base::status::Status;
 use credentials::certificate::validity;
-use credentials::pem;
+use credentials::{TrustedCertificates, pem};
 use registry::Registry;
 use registry::system_objects::{SystemObjects, SystemWrite};
 use schema::Value;
@@ -29,11 +31,15 @@ pub(super) async fn publish(
     let empty = || json!({"metadata": {"name": NAME, "namespace": NAMESPACE}});
     let mut new = old.clone().unwrap_or_else(empty);
     let data = &mut new["data"];
-    add_certificates(&mut data["client-ca-file"], &assumed.client_cas.users.current().to_pem());
+    let users = assumed.client_cas.users.current();
+    add_certificates(&mut data["client-ca-file"], &users.to_pem());
     if let Some(headers) = &assumed.request_headers {
         let cas = assumed.client_cas.proxies.current().to_pem();
         add_certificates(&mut data["requestheader-client-ca-file"], &cas);
         add_names(&mut data["requestheader-allowed-names"], &headers.allowed_names);
+        if data["requestheader-allowed-names"] == "[]" {
+            remove_ambiguous_cas(&mut data["requestheader-client-ca-file"], headers, &users);
+        }
         add_names(&mut data["requestheader-username-headers"], &headers.user);
         add_names(&mut data["requestheader-group-headers"], &headers.group);
         add_names(&mut data["requestheader-extra-headers-prefix"], &headers.extra_prefixes);
@@ -58,6 +64,22 @@ pub(super) async fn publish(
             Ok(())
         }
         result => result,
+    }
+}
+
+/// Removes the CAs of proxies that also trust users. They come from a file that has changed since
+/// the start, or from the former settings of a server.
+fn remove_ambiguous_cas(value: &mut Value, headers: &RequestHeaders, users: &TrustedCertificates) {
+    let all = pem::certificates(value.as_str().unwrap_or_default().as_bytes()).unwrap_or_default();
+    let (ambiguous, kept): (Vec<_>, Vec<_>) = all.into_iter().partition(|ca| {
+        headers.is_ambiguous(users, &TrustedCertificates::new(std::slice::from_ref(ca)))
+    });
+    if !ambiguous.is_empty() {
+        tracing::error!(
+            advice = "set --requestheader-allowed-names, or give the front proxy its own CA",
+            "a CA of the front proxy also trusts users, and is withheld from extension servers"
+        );
+        *value = TrustedCertificates::new(&kept).to_pem().into();
     }
 }
 
