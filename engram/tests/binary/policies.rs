@@ -70,7 +70,7 @@ spec:
     resourceRules:
     - {apiGroups: [example.com], apiVersions: [v1], operations: [CREATE], resources: [things]}
   validations:
-  - {expression: "false", messageExpression: "'seen as ' + string(object.apiVersion)"}
+  - {expression: "false", messageExpression: "'compilation of ' + string(object.apiVersion)"}
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -91,5 +91,8 @@ async fn a_policy_for_a_version_that_is_not_served_covers_the_other_versions() {
     std::fs::write(&file, thing).expect("written");
     let path = "/apis/example.com/v2/things?dryRun=All";
     let create = format!("create --raw {path} -f {}", file.display());
-    kubectl.until(&create, "denied request: seen as example.com/v1").await;
+    kubectl.until(&create, "denied request: compilation of example.com/v1").await;
+    // The type of the error does not depend on the wording of the policy's message.
+    let metrics = kubectl.ok("get --raw /metrics").await;
+    assert!(metrics.contains("error_type=\"invalid_error\",policy=\"old\""));
 }

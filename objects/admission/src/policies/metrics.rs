@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use api_base::metrics::{Family, Histogram, IntCounter, MetricFamily};
-use cel_rules::admission::BudgetExceeded;
+use cel_rules::admission::ExpressionError;
 
 use super::selection::Invocation;
 use crate::request::SERIES_MAX;
+use crate::request::view::ConditionError;
 
 const BUCKETS_SECONDS: [f64; 5] = [0.000_000_5, 0.001, 0.01, 0.1, 1.0];
 
@@ -38,14 +39,39 @@ impl<const N: usize> PolicyMetrics<N> {
     }
 }
 
-/// Returns the labels `error_type`, `policy` and `policy_binding` of a check, from its message if
-/// it failed. Compat: Kubernetes also derives `error_type` from the message.
-pub(super) fn check_labels<'a>(invocation: &'a Invocation, failure: Option<&str>) -> [&'a str; 3] {
+/// The reason why a check failed, as the label `error_type` reports it.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum CheckFailure {
+    Compilation,
+    Budget,
+    Invalid,
+}
+
+impl From<&ExpressionError> for CheckFailure {
+    fn from(error: &ExpressionError) -> Self {
+        match error {
+            ExpressionError::Compilation(_) => Self::Compilation,
+            ExpressionError::Evaluation { .. } => Self::Invalid,
+        }
+    }
+}
+
+impl From<&ConditionError> for CheckFailure {
+    fn from(error: &ConditionError) -> Self {
+        match error {
+            ConditionError::Budget(_) => Self::Budget,
+            ConditionError::Evaluation(errors) => errors.first().map_or(Self::Invalid, Self::from),
+        }
+    }
+}
+
+/// Returns the labels `error_type`, `policy` and `policy_binding` of a check.
+pub(super) fn check_labels(invocation: &Invocation, failure: Option<CheckFailure>) -> [&str; 3] {
     let error = match failure {
         None => "no_error",
-        Some(message) if message.starts_with("compilation") => "compile_error",
-        Some(message) if message == BudgetExceeded.to_string() => "out_of_budget",
-        Some(_) => "invalid_error",
+        Some(CheckFailure::Compilation) => "compile_error",
+        Some(CheckFailure::Budget) => "out_of_budget",
+        Some(CheckFailure::Invalid) => "invalid_error",
     };
     [error, &invocation.policy.name, &invocation.binding.name]
 }

@@ -11,7 +11,7 @@ use registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, 
 use registry::object;
 use schema::Value;
 
-use super::metrics::{PolicyMetrics, check_labels};
+use super::metrics::{CheckFailure, PolicyMetrics, check_labels};
 use super::patch::{self, MutationError};
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource, StaticPolicy};
 use crate::request::AdmissionRequest;
@@ -121,8 +121,8 @@ impl<'a> PolicyRound<'a> {
             let start = Instant::now();
             let patched = self.patch(invocation, step, &view, &objects);
             let failure = patched.as_ref().err().map(|error| match error {
-                MutationError::Policy(message) => message.as_str(),
-                MutationError::Request(status) => status.message.as_str(),
+                MutationError::Policy(failure, _) => *failure,
+                MutationError::Request(_) => CheckFailure::Invalid,
             });
             self.metrics.record_check(check_labels(invocation, failure), start.elapsed());
             self.has_patched |= patched.is_ok();
@@ -137,7 +137,7 @@ impl<'a> PolicyRound<'a> {
                     objects = self.request(new).versioned_objects(resource).await?;
                     is_changed = true;
                 }
-                Err(MutationError::Policy(message)) => self.fail(invocation, message),
+                Err(MutationError::Policy(_, message)) => self.fail(invocation, message),
                 Err(MutationError::Request(status)) => return Err(status),
             }
             super::yield_if_slow(start).await;
@@ -158,7 +158,11 @@ impl<'a> PolicyRound<'a> {
             (invocation, self.attributes.target);
         let values = RequestValues { params, namespace: &self.namespace, ..view.values(objects) };
         let value = view.evaluator(values, &policy.variables, OBJECT_COST_MAX).evaluate(expression);
-        let value = value.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+        let value = value
+            .map_err(|error| MutationError::Policy(CheckFailure::Budget, error.to_string()))?
+            .map_err(|error| {
+                MutationError::Policy(CheckFailure::from(&error), error.to_string())
+            })?;
         let value = patch_json(&value).map_err(|error| error.to_string())?;
         if *purpose == Purpose::JsonPatch {
             let patched = patch::json_patch(target, resource, &objects[0], &value)?;

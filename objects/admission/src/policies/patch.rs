@@ -7,17 +7,19 @@ use schema::apply::{self, Layout, LayoutForm};
 use schema::patch::{self, PatchError};
 use schema::{Value, typed};
 
+use super::metrics::CheckFailure;
+
 /// The reason why a mutation could not be applied.
 pub(super) enum MutationError {
     /// An error that is handled according to the policy's `failurePolicy`.
-    Policy(String),
+    Policy(CheckFailure, String),
     /// An error that fails the request regardless of the failure policy.
     Request(Status),
 }
 
 impl From<String> for MutationError {
     fn from(reason: String) -> Self {
-        Self::Policy(reason)
+        Self::Policy(CheckFailure::Invalid, reason)
     }
 }
 
@@ -64,7 +66,7 @@ pub(super) fn apply_configuration(
     object: &Value,
     mut configuration: Value,
 ) -> Result<Value, MutationError> {
-    let failed = |reason: String| MutationError::Policy(format!("error applying patch: {reason}"));
+    let failed = |reason: String| MutationError::from(format!("error applying patch: {reason}"));
     let layout = match resource.body_type(target.subresource.as_deref()) {
         Some(body) if body.kind != resource.kind() => Layout::Type(&resource.schema, body.type_id),
         _ => resource.layout(),

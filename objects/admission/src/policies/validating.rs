@@ -13,7 +13,7 @@ use registry::admission::{AdmissionAttributes, ClusterView, Phase, Plugin};
 use schema::Value;
 use serde_json::json;
 
-use super::metrics::{PolicyMetrics, check_labels};
+use super::metrics::{CheckFailure, PolicyMetrics, check_labels};
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource, StaticPolicy};
 use super::validation::{PolicyFindings, PolicyViolation, validate};
 use crate::request::view::RequestView;
@@ -116,17 +116,18 @@ impl ValidatingAdmissionPolicy {
         enforcement: &mut Enforcement,
     ) {
         let Invocation { policy, binding, .. } = invocation;
-        let count = |action: &str, message: &str| {
-            let [error, policy, binding] = check_labels(invocation, Some(message));
+        let count = |action: &str, failure: CheckFailure| {
+            let [error, policy, binding] = check_labels(invocation, Some(failure));
             self.metrics.record_check([&action.to_lowercase(), error, policy, binding], elapsed);
         };
         for violation in &findings.violations {
-            if violation.is_error && policy.ignores_errors {
-                count("Allow", &violation.message);
+            let failure = violation.error.unwrap_or(CheckFailure::Invalid);
+            if violation.error.is_some() && policy.ignores_errors {
+                count("Allow", failure);
                 continue;
             }
             for action in &binding.actions {
-                count(action, &violation.message);
+                count(action, failure);
                 enforcement.add(action, invocation, violation);
             }
         }
@@ -142,9 +143,8 @@ impl ValidatingAdmissionPolicy {
                 // Compat: a failing audit annotation expression denies the request regardless of
                 // the binding's actions.
                 Err(error) => {
-                    let problem = error.to_string();
-                    count("Deny", &problem);
-                    enforcement.denials.push(invocation.denial(problem, Reason::Invalid));
+                    count("Deny", CheckFailure::from(&error));
+                    enforcement.denials.push(invocation.denial(error.to_string(), Reason::Invalid));
                 }
             }
         }

@@ -4,6 +4,7 @@ use api_base::status::Reason;
 use cel_rules::admission::{BudgetExceeded, Evaluator, ExpressionError, RequestValues};
 use cel_rules::limits::{MESSAGE_BYTES_MAX, OBJECT_COST_MAX};
 
+use super::metrics::CheckFailure;
 use super::policy::{AdmissionPolicy, PolicyValidation};
 use crate::request::view::RequestView;
 
@@ -26,13 +27,13 @@ pub(super) struct PolicyViolation {
     pub(super) index: usize,
     pub(super) message: String,
     pub(super) reason: Reason,
-    /// Whether the validation could not be evaluated, in which case the failure policy applies.
-    pub(super) is_error: bool,
+    /// Why the validation could not be evaluated, in which case the failure policy applies.
+    pub(super) error: Option<CheckFailure>,
 }
 
 impl PolicyViolation {
-    fn error(index: usize, message: String) -> Self {
-        Self { index, message, reason: Reason::Invalid, is_error: true }
+    fn error(index: usize, failure: CheckFailure, message: String) -> Self {
+        Self { index, message, reason: Reason::Invalid, error: Some(failure) }
     }
 }
 
@@ -47,12 +48,12 @@ pub(super) fn validate(
         Ok(PolicyFindings { violations, annotations: evaluate_annotations(policy, values)? })
     };
     let findings = match view.matches_conditions(&policy.conditions, values, &policy.variables) {
-        Ok(true) => evaluate().map_err(|error| error.to_string()),
+        Ok(true) => evaluate().map_err(|error| (CheckFailure::Budget, error.to_string())),
         Ok(false) => Ok(PolicyFindings::default()),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err((CheckFailure::from(&error), error.to_string())),
     };
-    findings.unwrap_or_else(|problem| PolicyFindings {
-        violations: vec![PolicyViolation::error(0, problem)],
+    findings.unwrap_or_else(|(failure, problem)| PolicyFindings {
+        violations: vec![PolicyViolation::error(0, failure, problem)],
         annotations: Vec::new(),
     })
 }
@@ -73,14 +74,17 @@ fn evaluate_validations<'a>(
     let mut violations = Vec::new();
     for (index, (rule, result)) in rules.iter().zip(results).enumerate() {
         violations.push(match (result, &messages) {
-            (Err(error), _) => PolicyViolation::error(index, error.to_string()),
+            (Err(error), _) => {
+                PolicyViolation::error(index, CheckFailure::from(&error), error.to_string())
+            }
             (_, Err(problem)) => {
-                PolicyViolation::error(index, format!("failed messageExpression: {problem}"))
+                let message = format!("failed messageExpression: {problem}");
+                PolicyViolation::error(index, CheckFailure::Invalid, message)
             }
             (Ok(value), _) if value.as_bool() == Some(true) => continue,
             (_, Ok(messages)) => {
                 let message = messages[index].as_ref().unwrap_or(&rule.message).clone();
-                PolicyViolation { index, message, reason: rule.reason, is_error: false }
+                PolicyViolation { index, message, reason: rule.reason, error: None }
             }
         });
     }

@@ -9,8 +9,8 @@ use api_base::selector::FieldSelector;
 use api_base::status::aggregated;
 use api_base::tables::read::{items, text};
 use cel_rules::admission::{
-    AdmissionCompiler, BudgetExceeded, Evaluator, Expression, PolicyVariables, Purpose,
-    RequestValues,
+    AdmissionCompiler, BudgetExceeded, Evaluator, Expression, ExpressionError, PolicyVariables,
+    Purpose, RequestValues,
 };
 use cel_rules::authorizer::{AuthorizationCheck, Authorizer, CheckPrincipal, Decision};
 use cel_rules::limits::MATCH_CONDITIONS_COST_MAX;
@@ -42,9 +42,9 @@ pub(crate) enum ConditionError {
     /// The conditions together exceed the CEL cost budget.
     #[error(transparent)]
     Budget(#[from] BudgetExceeded),
-    /// No condition is false, but some failed to evaluate, with these messages.
-    #[error("{}", aggregated(.0.iter().cloned()).unwrap_or_default())]
-    Evaluation(Vec<String>),
+    /// No condition is false, but some failed to evaluate.
+    #[error("{}", aggregated(.0.iter().map(ToString::to_string)).unwrap_or_default())]
+    Evaluation(Vec<ExpressionError>),
 }
 
 impl RequestView {
@@ -108,7 +108,7 @@ impl RequestView {
         for condition in conditions {
             match evaluator.evaluate(condition)? {
                 Ok(value) => holds &= value.as_bool() != Some(false),
-                Err(error) => errors.push(error.to_string()),
+                Err(error) => errors.push(error),
             }
         }
         if holds && !errors.is_empty() {
