@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use admission::{AdmissionConfiguration, Enablement};
-use anyhow::{Result, anyhow};
-use apiserver::serve::Options;
+use anyhow::{Result, anyhow, bail};
+use apiserver::serve::{Options, open_admission_clients};
 
 use crate::component::flags::{Flag, GivenFlags, supported};
 
@@ -47,6 +47,11 @@ pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> 
         let read = AdmissionConfiguration::read(Path::new(path), &|name| admission.runs(name));
         admission.configuration =
             read.map_err(|reason| anyhow!("failed to apply admission: {reason}"))?;
+        admission.clients = open_admission_clients(&admission.configuration)
+            .map_err(|reason| anyhow!("failed to apply admission: kubeConfigFile: {reason}"))?;
+    }
+    if admission.runs("ImagePolicyWebhook") && admission.clients.images.is_none() {
+        bail!("ImagePolicyWebhook needs its settings in --admission-control-config-file");
     }
     if admission.runs("EventRateLimit") && !admission.configuration.has_event_limits() {
         let warning =
@@ -73,8 +78,8 @@ mod tests {
 
     #[test]
     fn admission_plugins_are_enabled_and_disabled_by_name() {
-        let args = "--enable-admission-plugins=NodeRestriction,PodSecurity,ImagePolicyWebhook \
-                     --disable-admission-plugins=Priority,NamespaceLifecycle,ImagePolicyWebhook";
+        let args = "--enable-admission-plugins=NodeRestriction,PodSecurity,AlwaysAdmit \
+                     --disable-admission-plugins=Priority,NamespaceLifecycle,AlwaysAdmit";
         let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();
         let mut given = GivenFlags::read(&args, &[ADMISSION_FLAGS]).expect("valid");
         let mut options = Options::new(([127, 0, 0, 1], 0).into(), "x".into());
@@ -82,12 +87,12 @@ mod tests {
         let names = ["NodeRestriction", "NamespaceLifecycle", "Priority"];
         assert_eq!(names.map(|name| options.admission.runs(name)), [true, true, false]);
         let warnings_text = given.warnings.join("\n");
-        assert!(warnings_text.contains("=ImagePolicyWebhook is NOT ENFORCED"), "{warnings_text}");
+        assert!(warnings_text.contains("=AlwaysAdmit is NOT ENFORCED"), "{warnings_text}");
         assert!(
             warnings_text.contains("=NamespaceLifecycle has no effect: it always runs"),
             "{warnings_text}"
         );
-        assert!(warnings_text.contains("=ImagePolicyWebhook has no effect"), "{warnings_text}");
+        assert!(warnings_text.contains("=AlwaysAdmit has no effect"), "{warnings_text}");
         assert_eq!(given.warnings.len(), 3, "{warnings_text}");
     }
 }

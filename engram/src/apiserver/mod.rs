@@ -216,7 +216,7 @@ mod tests {
         let line = "--etcd-servers=http://127.0.0.1:1,http://127.0.0.1:2 --secure-port=7443 \
                     --bind-address 127.0.0.1 --cert-dir=/tmp/c --allow-privileged \
                     --authorization-mode=Node,RBAC --token-auth-file=/tmp/t \
-                    --enable-admission-plugins=NodeRestriction,Priority,ImagePolicyWebhook \
+                    --enable-admission-plugins=NodeRestriction,Priority,AlwaysAdmit \
                     --service-cluster-ip-range=10.1.0.0/16 --service-account-issuer=x \
                     --event-ttl=1h --v=2";
         let setup = read(line).expect("valid");
@@ -228,7 +228,7 @@ mod tests {
         assert_eq!(setup.options.tokens.issuers, ["x"]);
         let warnings = &setup.component.warnings[..];
         let [events, plugin] = warnings else { panic!("{warnings:?}") };
-        assert!(plugin.contains("=ImagePolicyWebhook is NOT ENFORCED"), "{plugin}");
+        assert!(plugin.contains("=AlwaysAdmit is NOT ENFORCED"), "{plugin}");
         assert!(events.contains("--event-ttl has no effect"), "{events}");
     }
 

@@ -12,6 +12,7 @@ use schema::decode::{self, DecodeError, Limits};
 use serde::Deserialize as _;
 
 use super::event_rate_limit::{self, EventLimit, EventRateLimit};
+use super::image_policy_webhook::ImagePolicy;
 use super::pod_node_selector::PodNodeSelector;
 use super::pod_security::configuration::{
     self as pod_security, InvalidPodSecurity, PodSecurityConfiguration,
@@ -26,8 +27,9 @@ const KIND: &str = "AdmissionConfiguration";
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.k8s.io/v1alpha1"];
 const MEMBERS: [(&str, &[&str]); 1] = [("", &["apiVersion", "kind", "plugins"])];
 /// The plugins that have a configuration.
-const CONFIGURABLE_PLUGINS: [&str; 9] = [
+const CONFIGURABLE_PLUGINS: [&str; 10] = [
     "EventRateLimit",
+    "ImagePolicyWebhook",
     "PodNodeSelector",
     "PodTolerationRestriction",
     super::pod_security::NAME,
@@ -53,7 +55,13 @@ pub struct AdmissionConfiguration {
     pub(super) validating_policies: StaticSource<StaticPolicy>,
     pub(super) mutating_webhooks: StaticSource<Arc<Webhook>>,
     pub(super) validating_webhooks: StaticSource<Arc<Webhook>>,
-    /// The plugins, or single settings of plugins, that the file configures but Engram ignores.
+    /// The settings of ImagePolicyWebhook.
+    pub image_policy: Option<ImagePolicy>,
+    /// The kubeconfig with the credentials for mutating webhooks.
+    pub mutating_kubeconfig: Option<PathBuf>,
+    /// The kubeconfig with the credentials for validating webhooks.
+    pub validating_kubeconfig: Option<PathBuf>,
+    /// The plugins that the file configures, but that do not run or have no settings.
     pub ignored_plugins: Vec<String>,
 }
 
@@ -178,6 +186,7 @@ impl AdmissionConfiguration {
                 check_type(value, text, &[event_rate_limit::API_VERSION], "Configuration")?;
                 self.event_limits = EventRateLimit::read_limits(value)?;
             }
+            "ImagePolicyWebhook" => self.image_policy = Some(ImagePolicy::read(value)?),
             "PodTolerationRestriction" => {
                 check_type(
                     value,
@@ -215,8 +224,11 @@ impl AdmissionConfiguration {
             Option::<String>::deserialize(value.get(field).unwrap_or_default())
                 .map(Option::unwrap_or_default)
         };
-        if !read("kubeConfigFile")?.is_empty() {
-            self.ignored_plugins.push(format!("{name} (kubeConfigFile)"));
+        let kubeconfig = Some(read("kubeConfigFile")?).filter(|it| !it.is_empty()).map(Into::into);
+        match name {
+            "MutatingAdmissionWebhook" => self.mutating_kubeconfig = kubeconfig,
+            "ValidatingAdmissionWebhook" => self.validating_kubeconfig = kubeconfig,
+            _ => {}
         }
         let folder = read("staticManifestsDir")?;
         if folder.is_empty() {

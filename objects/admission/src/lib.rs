@@ -22,6 +22,7 @@ pub mod default_toleration_seconds;
 mod deny_service_external_ips;
 mod event_rate_limit;
 mod extended_resource_toleration;
+mod image_policy_webhook;
 mod limit_pod_hard_anti_affinity_topology;
 mod limit_ranger;
 mod namespace_lifecycle;
@@ -48,8 +49,9 @@ mod tolerations;
 mod webhooks;
 
 pub use configuration::{AdmissionConfiguration, AdmissionFileError, InvalidDocument};
+pub use image_policy_webhook::{ImagePolicy, ImageReviewError, ImageReviewer, ImageVerdict};
 pub use plugins::install;
-pub use plugins::{AdmissionOptions, Enablement};
+pub use plugins::{AdmissionClients, AdmissionOptions, Enablement};
 
 use api_base::status::Status;
 use registry::admission::{AdmissionAttributes, ClusterView, ResourceId};

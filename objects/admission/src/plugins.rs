@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use api_base::calls::{Caller, CredentialsByHost};
+use credentials::reload::Reloading;
 use registry::Registry;
 use registry::admission::Plugin;
 
@@ -19,6 +21,7 @@ use super::default_toleration_seconds::DefaultTolerationSeconds;
 use super::deny_service_external_ips::DenyServiceExternalIPs;
 use super::event_rate_limit::EventRateLimit;
 use super::extended_resource_toleration::ExtendedResourceToleration;
+use super::image_policy_webhook::{ImagePolicyWebhook, ImageReviewer};
 use super::limit_pod_hard_anti_affinity_topology::LimitPodHardAntiAffinityTopology;
 use super::limit_ranger::LimitRanger;
 use super::namespace_lifecycle::NamespaceLifecycle;
@@ -50,6 +53,10 @@ const PLUGINS: &[(&str, Enablement, NewPlugin)] = &[
     ("NodeRestriction", Off, |_| Box::new(NodeRestriction)),
     ("TaintNodesByCondition", On, |_| Box::new(TaintNodesByCondition)),
     ("AlwaysPullImages", Off, |_| Box::new(AlwaysPullImages)),
+    ("ImagePolicyWebhook", Off, |it| {
+        let fails_open = it.configuration.image_policy.as_ref().is_some_and(|it| it.fails_open);
+        Box::new(ImagePolicyWebhook { backend: it.images.clone(), fails_open })
+    }),
     ("PodSecurity", On, |it| Box::new(PodSecurity(it.configuration.pod_security.clone()))),
     ("PodNodeSelector", Off, |it| Box::new(it.configuration.node_selector.clone())),
     ("Priority", On, |_| Box::new(Priority)),
@@ -101,6 +108,7 @@ type NewPlugin = fn(&PluginDependencies<'_>) -> Box<dyn Plugin>;
 /// The settings and handles that some plugins need in addition to their view of the cluster.
 struct PluginDependencies<'a> {
     configuration: &'a AdmissionConfiguration,
+    images: Option<Arc<dyn ImageReviewer>>,
     caller: Arc<WebhookCaller>,
     quotas: QuotaClient,
 }
@@ -133,6 +141,19 @@ pub struct AdmissionOptions {
     pub disabled: Vec<String>,
     /// The contents of the admission configuration file.
     pub configuration: AdmissionConfiguration,
+    /// The contents of the kubeconfigs that the configuration names.
+    pub clients: AdmissionClients,
+}
+
+/// The clients and credentials with which plugins call other servers.
+#[derive(Debug, Clone, Default)]
+pub struct AdmissionClients {
+    /// The backend of ImagePolicyWebhook.
+    pub images: Option<Arc<dyn ImageReviewer>>,
+    /// The credentials for mutating webhooks.
+    pub mutating: Option<Arc<Reloading<CredentialsByHost>>>,
+    /// The credentials for validating webhooks.
+    pub validating: Option<Arc<Reloading<CredentialsByHost>>>,
 }
 
 impl AdmissionOptions {
@@ -153,7 +174,12 @@ impl AdmissionOptions {
 pub fn install(registry: &Arc<Registry>, options: &AdmissionOptions) {
     let dependencies = PluginDependencies {
         configuration: &options.configuration,
-        caller: Arc::new(WebhookCaller::new(Arc::downgrade(registry).into())),
+        images: options.clients.images.clone(),
+        caller: Arc::new(WebhookCaller::new(
+            Arc::downgrade(registry).into(),
+            Caller::new(options.clients.mutating.clone()),
+            Caller::new(options.clients.validating.clone()),
+        )),
         quotas: QuotaClient::new(registry),
     };
     let selected = PLUGINS.iter().filter(|(name, ..)| options.runs(name));
@@ -195,7 +221,12 @@ mod tests {
         let registry = Registry::new(KINDS, storage, RegistryOptions::default()).expect("valid");
         let dependencies = PluginDependencies {
             configuration: &AdmissionConfiguration::default(),
-            caller: Arc::new(WebhookCaller::new(Arc::downgrade(&registry).into())),
+            images: None,
+            caller: Arc::new(WebhookCaller::new(
+                Arc::downgrade(&registry).into(),
+                Caller::default(),
+                Caller::default(),
+            )),
             quotas: QuotaClient::new(&registry),
         };
         for (name, _, new) in PLUGINS {
@@ -206,7 +237,7 @@ mod tests {
 
     #[test]
     fn options_select_plugins_relative_to_their_defaults() {
-        let names = ["NamespaceLifecycle", "Priority", "NodeRestriction", "ImagePolicyWebhook"];
+        let names = ["NamespaceLifecycle", "Priority", "NodeRestriction", "AlwaysDeny"];
         let all = names.map(str::to_owned).to_vec();
         let runs = |options: AdmissionOptions| names.map(|name| options.runs(name));
         assert_eq!(runs(AdmissionOptions::default()), [true, true, false, false]);

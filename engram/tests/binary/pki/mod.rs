@@ -1,5 +1,6 @@
 //! Tests the API server's certificates, keys, certificate folder and connections.
 
+mod admission_webhooks;
 mod apiserver_flags;
 mod audit_webhook;
 mod authorization_file;

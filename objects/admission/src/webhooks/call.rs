@@ -51,14 +51,15 @@ pub(super) struct CallOutcome {
 /// Calls admission webhooks and records metrics for the calls.
 #[derive(Debug)]
 pub(crate) struct WebhookCaller {
-    caller: Caller,
+    mutating: Caller,
+    validating: Caller,
     services: WeakServiceResolver,
     pub(super) metrics: WebhookMetrics,
 }
 
 impl WebhookCaller {
-    pub(crate) fn new(services: WeakServiceResolver) -> Self {
-        Self { caller: Caller::default(), services, metrics: WebhookMetrics::default() }
+    pub(crate) fn new(services: WeakServiceResolver, mutating: Caller, validating: Caller) -> Self {
+        Self { mutating, validating, services, metrics: WebhookMetrics::default() }
     }
 
     /// Returns whether the request meets the webhook's match conditions.
@@ -127,8 +128,8 @@ impl WebhookCaller {
         let limits =
             CallLimits { timeout: webhook.timeout, response_bytes_max: RESPONSE_BYTES_MAX };
         let _excluded = ExcludedWait::begin();
-        let response =
-            self.caller.post(destination, &self.services, &query, request_body, limits).await;
+        let caller = if mutates { &self.mutating } else { &self.validating };
+        let response = caller.post(destination, &self.services, &query, request_body, limits).await;
         let response = response.map_err(|error| match error {
             CallError::Setup(_) => client_setup_failure(&error),
             CallError::Broken(_) | CallError::TooLarge(_) => {

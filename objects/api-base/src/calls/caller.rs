@@ -1,25 +1,29 @@
 //! Sends outgoing HTTPS requests over pooled connections.
 //!
-//! Invariant: destinations that differ in server name, CA bundle or network never share a
-//! connection.
+//! Invariant: destinations that differ in server name, CA bundle, network or client certificate
+//! never share a connection.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HOST};
+use credentials::reload::Reloading;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{HeaderValue, Request};
 use http_body_util::{BodyExt as _, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::CertifiedKey;
 
 use super::connector::CallConnector;
-use super::{CallBody, CallError, Destination, EgressNetwork, FindEndpoint, host_and_port, trust};
+use super::{
+    CallBody, CallError, CredentialsByHost, Destination, EgressNetwork, FindEndpoint,
+    host_and_port, trust,
+};
 
 /// The maximum number of servers for which connections are pooled. Compat: the same limit as in
 /// kube-apiserver.
@@ -34,6 +38,8 @@ pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const BUFFER_BYTES_MAX: usize = 128 * 1024;
 
 pub(super) type HttpsClient = Client<CallConnector, CallBody>;
+/// The CA bundle, the server name, the network and the client's certificates.
+type PoolKey = (Bytes, String, EgressNetwork, Vec<CertificateDer<'static>>);
 
 /// The timeout of a call and the maximum size of its response.
 #[derive(Debug, Clone, Copy)]
@@ -58,7 +64,8 @@ pub struct CallResponse {
 /// An HTTPS client that keeps a connection pool for each server.
 #[derive(Default)]
 pub struct Caller {
-    clients: Mutex<HashMap<(Bytes, String, EgressNetwork), HttpsClient>>,
+    clients: Mutex<HashMap<PoolKey, HttpsClient>>,
+    credentials: Option<Arc<Reloading<CredentialsByHost>>>,
 }
 
 impl std::fmt::Debug for Caller {
@@ -68,6 +75,11 @@ impl std::fmt::Debug for Caller {
 }
 
 impl Caller {
+    /// Creates a client that presents to each server its entry of `credentials`.
+    pub fn new(credentials: Option<Arc<Reloading<CredentialsByHost>>>) -> Self {
+        Self { credentials, ..Self::default() }
+    }
+
     /// Posts JSON and reads the response.
     ///
     /// *Errors*: the server is unreachable, or no complete response arrives within the limits. An
@@ -84,24 +96,36 @@ impl Caller {
             let (host, port) = to.endpoint(services).await?;
             let address = host_and_port(&host, port);
             let target = format!("https://{address}{}?{query}", to.path());
-            let request = Request::post(target)
+            let mut request = Request::post(target)
                 .header(HOST, to.authority())
                 .header(CONTENT_TYPE, "application/json")
                 .header("Accept", "application/json, */*")
                 .body(CallBody::Whole(json))
                 .map_err(|error| CallError::Setup(error.to_string()))?;
-            exchange(&self.client(to)?, request, &address, limits).await
+            let all = self.credentials.as_ref().map(|it| it.current());
+            let own = all.and_then(|it| it.find(&to.name_and_port()).cloned()).unwrap_or_default();
+            if let Some(authorization) = own.authorization {
+                request.headers_mut().insert(AUTHORIZATION, authorization);
+            }
+            exchange(&self.client(to, own.identity)?, request, &address, limits).await
         };
         tokio::time::timeout(limits.timeout, call).await.map_err(|_| CallError::Timeout)?
     }
 
     /// Returns the pooled client for a destination, creating it if necessary.
-    fn client(&self, to: &Destination) -> Result<HttpsClient, CallError> {
-        let key = (to.ca_bundle().clone(), to.server_name(), to.network());
-        if let Some(client) = self.clients.lock().get(&key) {
-            return Ok(client.clone());
+    fn client(
+        &self,
+        to: &Destination,
+        identity: Option<Arc<CertifiedKey>>,
+    ) -> Result<HttpsClient, CallError> {
+        let chain = identity.as_ref().map(|it| it.cert.clone()).unwrap_or_default();
+        let key = (to.ca_bundle().clone(), to.server_name(), to.network(), chain);
+        let pooled = self.clients.lock().get(&key).cloned();
+        if let Some(client) = pooled {
+            return Ok(client);
         }
-        let client = https_client(trust::client_config(&key.0)?, &key.1, key.2)?;
+        let tls = trust::config(Some(trust::read_bundle(&key.0)?), identity);
+        let client = https_client(tls, &key.1, key.2)?;
         let mut clients = self.clients.lock();
         if clients.len() >= SERVERS_MAX {
             // Calls in progress keep their clients, and later calls reconnect.

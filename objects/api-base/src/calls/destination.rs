@@ -87,6 +87,13 @@ impl Destination {
         &self.authority
     }
 
+    /// Returns the server's name with its port, even if that is the default port.
+    pub(super) fn name_and_port(&self) -> String {
+        let (CallTarget::Host(_, port) | CallTarget::Service(ServicePort { port, .. })) =
+            &self.target;
+        host_and_port(&self.server_name(), *port)
+    }
+
     pub(super) fn network(&self) -> EgressNetwork {
         match self.target {
             CallTarget::Host(..) => EgressNetwork::ControlPlane,

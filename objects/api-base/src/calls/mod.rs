@@ -16,6 +16,7 @@ mod connector;
 mod destination;
 mod egress;
 mod error;
+mod identity;
 mod nodes;
 mod relay;
 #[cfg(any(test, feature = "testing"))]
@@ -28,5 +29,6 @@ pub use connector::TCP_KEEPALIVE;
 pub use destination::{Destination, FindEndpoint, ServicePort, host_and_port};
 pub use egress::{EgressNetwork, EgressProxies, EgressProxy};
 pub use error::CallError;
+pub use identity::{CallCredentials, CredentialsByHost};
 pub use nodes::{Backend, NodeCaller};
 pub use relay::Relay;

@@ -10,13 +10,6 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 use super::CallError;
 
-/// Returns a configuration that trusts servers signed by a CA in the bundle.
-///
-/// *Errors*: the same as for [`read_bundle`].
-pub(super) fn client_config(ca_bundle: &[u8]) -> Result<Arc<ClientConfig>, CallError> {
-    Ok(config(Some(read_bundle(ca_bundle)?), None))
-}
-
 /// Returns a configuration that presents `identity`. Without `cas`, any server is accepted.
 pub fn config(
     cas: Option<TrustedCertificates>,

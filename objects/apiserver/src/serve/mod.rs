@@ -37,7 +37,7 @@ pub use crate::authenticators::token_webhook::TokenWebhookOptions;
 pub use crate::authorizers::webhook::AccessWebhookOptions;
 pub use crate::configuration::{ConfigurationError, InvalidSetting};
 pub use crate::rest::RuntimeConfig;
-pub use crate::webhook::ReviewVersion;
+pub use crate::webhook::{ReviewVersion, open_admission_clients};
 pub use api_base::access::abac::AbacPolicies;
 pub use api_base::access::front_proxy::RequestHeaders;
 pub use api_base::access::issuer::{KeyFileError, TokenOptions};

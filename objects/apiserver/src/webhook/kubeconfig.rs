@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api_base::calls::{EgressNetwork, UrlClient};
+use api_base::calls::{CallCredentials, CredentialsByHost, EgressNetwork, UrlClient};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use credentials::handshake::certified_key;
@@ -46,9 +46,7 @@ impl WebhookConnection {
             "https" => &find(file, "users", text(context, "user"))["user"],
             _ => &Value::Null,
         };
-        for field in ["exec", "auth-provider", "as"] {
-            require(user[field].is_null(), field, "is not supported")?;
-        }
+        let CallCredentials { identity, authorization } = files.read_user(user)?;
         let cas = files.read(cluster, "certificate-authority")?;
         let is_insecure = cluster["insecure-skip-tls-verify"] == true;
         let reason = "cannot be used with certificate-authority";
@@ -56,11 +54,33 @@ impl WebhookConnection {
         require(cas.as_ref().is_none_or(|it| !it.is_empty()), "certificate-authority", "is empty")?;
         let cas = (!is_insecure).then(|| cas.unwrap_or_default());
         let name = Some(text(cluster, "tls-server-name")).filter(|name| !name.is_empty());
-        let identity = files.read_identity(user)?;
         let client = UrlClient::new(cas.as_deref(), identity, name, EgressNetwork::ControlPlane);
         let client = client.map_err(|error| InvalidSetting::new("cluster", error))?;
-        Ok(Self { url, authorization: files.read_authorization(user)?, client })
+        Ok(Self { url, authorization, client })
     }
+}
+
+/// Reads a kubeconfig whose users are named after the servers that receive their credentials.
+pub(super) fn read_users(
+    reader: &mut FileReader,
+    path: &Path,
+) -> Result<CredentialsByHost, ConfigurationError> {
+    let folder = path.parent().unwrap_or(Path::new(""));
+    configuration::load(reader, path, |file: Value, reader| {
+        // A file that is being rewritten is empty for a moment, and must not remove credentials.
+        require(file.is_object(), "kubeconfig", "is empty or is not an object")?;
+        let mut files = ReferencedFiles { reader, folder };
+        let mut users = CredentialsByHost::default();
+        for entry in file["users"].as_array().into_iter().flatten() {
+            users.0.insert(text(entry, "name").to_owned(), files.read_user(&entry["user"])?);
+        }
+        // Compat: the user of the current context is the last choice.
+        let context = &find(&file, "contexts", text(&file, "current-context"))["context"];
+        if let Some(user) = users.0.get(text(context, "user")).cloned() {
+            users.0.entry("*".to_owned()).or_insert(user);
+        }
+        Ok(users)
+    })
 }
 
 fn text<'a>(entry: &'a Value, field: &str) -> &'a str {
@@ -101,6 +121,14 @@ impl ReferencedFiles<'_> {
             (data, _) => values::base64::decode(data).map_err(|it| it.to_string()),
         };
         content.map(Some).map_err(|error| InvalidSetting::new(field, error))
+    }
+
+    fn read_user(&mut self, user: &Value) -> Result<CallCredentials, InvalidSetting> {
+        for field in ["exec", "auth-provider", "as"] {
+            require(user[field].is_null(), field, "is not supported")?;
+        }
+        let identity = self.read_identity(user)?;
+        Ok(CallCredentials { identity, authorization: self.read_authorization(user)? })
     }
 
     fn read_identity(&mut self, user: &Value) -> Result<Option<Arc<CertifiedKey>>, InvalidSetting> {

@@ -44,6 +44,7 @@ pub(crate) struct ReviewClient<T> {
     client: WebhookClient,
     api_version: String,
     kind: &'static str,
+    backoff: Duration,
     cache: ExpiringCache<Arc<T>>,
     /// The number of calls that have failed since the last successful call.
     failures: AtomicU64,
@@ -60,7 +61,17 @@ impl<T: DeserializeOwned + Default> ReviewClient<T> {
             ReviewVersion::V1 => format!("{group}/v1"),
             ReviewVersion::V1beta1 => format!("{group}/v1beta1"),
         };
-        Self { client, api_version, kind, cache: ExpiringCache::new(), failures: AtomicU64::new(0) }
+        Self::with_backoff(client, api_version, kind, BACKOFF)
+    }
+
+    pub(super) fn with_backoff(
+        client: WebhookClient,
+        api_version: String,
+        kind: &'static str,
+        backoff: Duration,
+    ) -> Self {
+        let cache = ExpiringCache::new();
+        Self { client, api_version, kind, backoff, cache, failures: AtomicU64::new(0) }
     }
 
     /// Returns the status of the review with this `spec`. `ttl` returns how long a status may be
@@ -78,7 +89,8 @@ impl<T: DeserializeOwned + Default> ReviewClient<T> {
         if let Some(status) = self.cache.get(&request) {
             return Ok(status);
         }
-        let response = self.client.post(request.clone(), BACKOFF, WebhookError::is_transient).await;
+        let response =
+            self.client.post(request.clone(), self.backoff, WebhookError::is_transient).await;
         let parsed = response.and_then(|body| Ok((Arc::new(self.parse(&body)?), body.len())));
         let (status, bytes) = parsed.inspect_err(|error| {
             // A webhook that is down must not flood the log.
