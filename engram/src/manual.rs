@@ -119,10 +119,7 @@ fn server() -> Command {
 
 fn component_arg(flag: &ComponentFlag) -> Option<Arg> {
     let description = match flag.treatment {
-        ComponentTreatment::Honoured(description) => description.to_owned(),
-        ComponentTreatment::NotEnforced { consequence: open, .. } => {
-            format!("NOT ENFORCED: {open}")
-        }
+        ComponentTreatment::Honoured(text) | ComponentTreatment::Checked(text) => text,
         ComponentTreatment::Ignored(_) => return None,
     };
     let argument = Arg::new(flag.name).long(flag.name).help(description);

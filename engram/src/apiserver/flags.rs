@@ -7,7 +7,8 @@ use super::front_proxy_flags::FRONT_PROXY_FLAGS;
 use super::kubelet_flags::KUBELET_FLAGS;
 use super::oidc_flags::OIDC_FLAGS;
 use super::token_flags::TOKEN_FLAGS;
-use crate::component::flags::{Flag, ignored, not_enforced, supported};
+use super::unenforced::UNENFORCED_FLAGS;
+use crate::component::flags::{Flag, ignored, supported};
 
 const AUDIT_BUFFER_BOUNDED: &str =
     "the buffer of pending audit events is limited by their total size";
@@ -16,8 +17,6 @@ const AUDIT_LIMIT: &str = "an audit event always omits a response of over 8 MiB"
 const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "metrics cannot be filtered";
-const SIGNED_WITH_KEY_FILE: &str = "tokens are signed with a key from a file";
-const NO_MORE_CHECKS: &str = "no admission plugins are added to the default set";
 
 /// The kube-apiserver flags that Engram supports.
 pub(crate) const HONOURED: &[Flag] = &[
@@ -138,18 +137,6 @@ pub(crate) const HONOURED: &[Flag] = &[
     supported("version", "prints the version of Kubernetes and exits").switch(),
 ];
 
-/// Flags that are accepted with a warning, although the protection that they promise is not
-/// enforced.
-pub(crate) const NOT_ENFORCED: &[Flag] = &[
-    not_enforced("admission-control", "", NO_MORE_CHECKS),
-    not_enforced(
-        "feature-gates",
-        "",
-        "feature gates are not applied; all APIs and fields stay available",
-    ),
-    not_enforced("strict-transport-security-directives", "", "the header is not sent"),
-];
-
 /// Flags that are accepted with a warning and have no effect.
 pub(crate) const IGNORED: &[Flag] = &[
     ignored("default-not-ready-toleration-seconds", ADMISSION),
@@ -159,7 +146,7 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("allow-metric-labels-manifest", METRICS),
     ignored("disabled-metrics", METRICS),
     ignored("show-hidden-metrics-for-version", METRICS),
-    ignored("service-account-signing-endpoint", SIGNED_WITH_KEY_FILE),
+    ignored("strict-transport-security-directives", "the header is not sent"),
     ignored("audit-log-batch-buffer-size", AUDIT_BUFFER_BOUNDED),
     ignored("audit-log-batch-max-size", AUDIT_BUFFER_BOUNDED),
     ignored("audit-log-batch-max-wait", AUDIT_BUFFER_BOUNDED),
@@ -187,7 +174,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("default-watch-cache-size", NO_SUCH_SETTING),
     ignored("delete-collection-workers", NO_SUCH_SETTING),
     ignored("disable-http2-serving", NO_SUCH_SETTING).switch(),
-    ignored("emulated-version", NO_SUCH_SETTING),
     ignored("emulation-forward-compatible", NO_SUCH_SETTING).switch(),
     ignored("enable-garbage-collector", NO_SUCH_SETTING).switch(),
     ignored("enable-logs-handler", NO_SUCH_SETTING).switch(),
@@ -240,7 +226,7 @@ pub(crate) const TABLES: [&[Flag]; 10] = [
     AUDIT_FLAGS,
     FRONT_PROXY_FLAGS,
     KUBELET_FLAGS,
-    NOT_ENFORCED,
+    UNENFORCED_FLAGS,
     IGNORED,
 ];
 

@@ -12,6 +12,7 @@ mod oidc_flags;
 mod service_flags;
 mod store_flags;
 mod token_flags;
+mod unenforced;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
@@ -82,6 +83,7 @@ pub(crate) fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 impl ApiServerSetup {
     pub(crate) fn read(args: &[String]) -> Result<Self> {
         let mut given = GivenFlags::read(args, &TABLES)?;
+        unenforced::check(&mut given)?;
         let store = StoreSetup::read(&mut given)?;
         // Order: the proxies are set before anything can call a webhook.
         if let Some(path) = given.existing_file("egress-selector-config-file")? {
@@ -144,8 +146,14 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     options.shutdown_watch_period = period.unwrap_or_default();
     let apis = RuntimeConfig::parse(&given.list("runtime-config"));
     options.apis = Arc::new(apis?);
-    for key in options.apis.unknown_keys() {
-        given.warnings.push(format!("--runtime-config={key} has no effect: there is no such API"));
+    for (key, is_on) in options.apis.unknown_keys() {
+        let problem = format!("--runtime-config={key} has no effect: there is no such API");
+        // An alpha or beta API that Engram lacks is already off. Any other key may be misspelled.
+        if is_on || key.contains("alpha") || key.contains("beta") {
+            given.warnings.push(problem);
+        } else {
+            given.reject_unless_waived(key, &problem)?;
+        }
     }
     Ok(())
 }
@@ -228,7 +236,7 @@ mod tests {
         assert_eq!(setup.options.tokens.issuers, ["x"]);
         let warnings = &setup.component.warnings[..];
         let [events, plugin] = warnings else { panic!("{warnings:?}") };
-        assert!(plugin.contains("=AlwaysAdmit is NOT ENFORCED"), "{plugin}");
+        assert!(plugin.contains("=AlwaysAdmit has no effect"), "{plugin}");
         assert!(events.contains("--event-ttl has no effect"), "{events}");
     }
 

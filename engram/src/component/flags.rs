@@ -1,7 +1,7 @@
 //! Parses the flags of Kubernetes components, using a table that says how each flag is treated.
 //!
 //! Invariants: a flag that is not in the table fails the startup; a flag that promises a protection
-//! which Engram lacks produces a warning that names the missing protection.
+//! which Engram lacks fails it too, unless the operator waives that protection by name.
 //! Must not know: what a value is used for.
 
 use std::collections::BTreeMap;
@@ -10,6 +10,9 @@ use std::path::PathBuf;
 use anyhow::{Result, anyhow, bail};
 use server::config::{guard_credentials, mask_url_value, mask_value, nearest};
 
+/// The flag that lists the settings whose protection the operator waives.
+pub(crate) const WAIVER: &str = "allow-unenforced";
+
 /// The way in which Engram treats a flag of a Kubernetes component.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Treatment {
@@ -17,13 +20,9 @@ pub(crate) enum Treatment {
     Honoured(&'static str),
     /// The flag has no effect and produces a warning. The text gives the reason.
     Ignored(&'static str),
-    /// The flag is accepted, but the protection that it promises is not enforced.
-    NotEnforced {
-        /// A description of what remains unprotected.
-        consequence: &'static str,
-        /// The flag value that requests no protection, and so produces no warning.
-        harmless: &'static str,
-    },
+    /// The flag has no effect, and its component rejects the values that ask for a protection. The
+    /// text describes those values.
+    Checked(&'static str),
 }
 
 /// One entry in a component's flag table.
@@ -46,14 +45,9 @@ pub(crate) const fn ignored(name: &'static str, reason: &'static str) -> Flag {
     Flag { name, is_switch: false, treatment: Treatment::Ignored(reason) }
 }
 
-/// Declares a flag whose protection is not enforced. It produces a warning unless it has the
-/// `harmless` value.
-pub(crate) const fn not_enforced(
-    name: &'static str,
-    harmless: &'static str,
-    consequence: &'static str,
-) -> Flag {
-    Flag { name, is_switch: false, treatment: Treatment::NotEnforced { consequence, harmless } }
+/// Declares a flag that has no effect, but whose value is checked.
+pub(crate) const fn checked(name: &'static str, description: &'static str) -> Flag {
+    Flag { name, is_switch: false, treatment: Treatment::Checked(description) }
 }
 
 impl Flag {
@@ -115,15 +109,13 @@ impl GivenFlags {
         let name = flag.name;
         let value = match flag.is_switch {
             false => value,
-            true => match value.as_str() {
-                // Compat: these are the spellings that Go accepts for a boolean.
-                "1" | "t" | "T" | "TRUE" | "true" | "True" => "true".to_owned(),
-                "0" | "f" | "F" | "FALSE" | "false" | "False" => "false".to_owned(),
-                _ => bail!("invalid argument {value:?} for --{name}: true or false"),
+            true => match parse_switch(&value) {
+                Some(is_on) => is_on.to_string(),
+                None => bail!("invalid argument {value:?} for --{name}: true or false"),
             },
         };
         match flag.treatment {
-            Treatment::Honoured(_) => {
+            Treatment::Honoured(_) | Treatment::Checked(_) => {
                 let value =
                     guard_credentials(name, &value).map_err(|it| anyhow!("--{name}: {it}"))?;
                 self.values.entry(name).or_default().push(value);
@@ -131,14 +123,17 @@ impl GivenFlags {
             Treatment::Ignored(reason) => {
                 self.warnings.push(format!("--{name} has no effect: {reason}"));
             }
-            Treatment::NotEnforced { consequence, harmless } => {
-                if !value.is_empty() && value != harmless {
-                    let value = mask_value(name, &value);
-                    self.warnings.push(format!("--{name}={value} is NOT ENFORCED: {consequence}"));
-                }
-                self.values.entry(name).or_default().push(value);
-            }
         }
+        Ok(())
+    }
+
+    /// Rejects a setting that would grant access if it were ignored. If the operator has waived
+    /// `name`, it only adds a warning.
+    pub(crate) fn reject_unless_waived(&mut self, name: &str, problem: &str) -> Result<()> {
+        if !self.list(WAIVER).iter().any(|waived| waived == name) {
+            bail!("{problem}; to start without this protection, add --{WAIVER}={name}");
+        }
+        self.warnings.push(format!("{name} is NOT ENFORCED: {problem}"));
         Ok(())
     }
 
@@ -200,18 +195,21 @@ impl GivenFlags {
     }
 }
 
+/// Parses a boolean. Compat: these are the spellings that Go accepts.
+pub(crate) fn parse_switch(value: &str) -> Option<bool> {
+    match value {
+        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
+        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
+        _ => None,
+    }
+}
+
 /// Renders the help text for a component's flags.
 pub(crate) fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
     let mut text = format!("{usage}\n\n");
     for flag in tables.iter().flat_map(|table| table.iter()) {
-        match flag.treatment {
-            Treatment::Honoured(description) => {
-                text.push_str(&format!("  --{}\n        {description}\n", flag.name));
-            }
-            Treatment::NotEnforced { consequence, .. } => {
-                text.push_str(&format!("  --{}\n        NOT ENFORCED: {consequence}\n", flag.name));
-            }
-            Treatment::Ignored(_) => {}
+        if let Treatment::Honoured(description) | Treatment::Checked(description) = flag.treatment {
+            text.push_str(&format!("  --{}\n        {description}\n", flag.name));
         }
     }
     text.push_str("\nOther flags of the Kubernetes component are ignored with a warning.\n");
@@ -227,8 +225,8 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
          that it has in Kubernetes, or is specific to Engram. An ignored flag causes one\n\
          warning; an unlisted flag makes the startup fail. A switch\n\
          without a value means true. Defaults are in parentheses.\n\n\
-         **Not enforced** means: the flag is accepted, but the protection that it promises is\n\
-         missing. A warning is logged at each start. Do not rely on such a flag.\n",
+         A setting that would grant access if it were ignored\n\
+         [stops the start](unenforced-settings.md).\n",
     );
     for (command, upstream, tables) in components {
         page += &format!("\n## `{command}`\n\nThe flags of {upstream}.\n\n");
@@ -238,7 +236,7 @@ fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
             let (state, note) = match flag.treatment {
                 Treatment::Honoured(description) => ("honoured", description),
                 Treatment::Ignored(reason) => ("ignored", reason),
-                Treatment::NotEnforced { consequence, .. } => ("**not enforced**", consequence),
+                Treatment::Checked(description) => ("only checked", description),
             };
             let switch = if flag.is_switch { ", a switch" } else { "" };
             format!("| `--{}` | {state}{switch} | {note} |\n", flag.name)
@@ -276,8 +274,6 @@ mod tests {
         supported("name", "what it is called"),
         supported("on", "whether").switch(),
         ignored("old", "nothing needs it"),
-        not_enforced("lock", "open", "access is not limited"),
-        not_enforced("alarm", "false", "no alert is sent").switch(),
     ];
 
     fn read(line: &str) -> Result<GivenFlags> {
@@ -293,17 +289,6 @@ mod tests {
         assert!(given.is_on("on", false));
         assert_eq!(given.warnings, ["--old has no effect: nothing needs it"]);
         assert!(!read("--on=false").expect("valid").is_on("on", true));
-    }
-
-    #[test]
-    fn unenforced_flag_warns_unless_its_value_requests_no_protection() {
-        let warnings = |line: &str| read(line).expect("valid").warnings;
-        let consequence = "--lock=strong is NOT ENFORCED: access is not limited";
-        assert_eq!(warnings("--lock=strong"), [consequence]);
-        assert_eq!(warnings("--alarm"), ["--alarm=true is NOT ENFORCED: no alert is sent"]);
-        for harmless in ["--lock=open", "--lock=", "--alarm=false", "--alarm=F"] {
-            assert!(warnings(harmless).is_empty(), "{harmless}");
-        }
     }
 
     #[test]

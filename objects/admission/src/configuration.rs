@@ -3,6 +3,7 @@
 //! Compat: the file is that of `--admission-control-config-file`, and errors in it are reported
 //! with kube-apiserver's messages.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -63,6 +64,8 @@ pub struct AdmissionConfiguration {
     pub validating_kubeconfig: Option<PathBuf>,
     /// The plugins that the file configures, but that do not run or have no settings.
     pub ignored_plugins: Vec<String>,
+    /// The plugins that run without a part of their settings, each with the reason.
+    pub incomplete_plugins: Vec<(String, String)>,
 }
 
 /// The admission configuration cannot be used.
@@ -96,6 +99,8 @@ pub enum InvalidDocument {
     Kind(#[from] UnregisteredKind),
     #[error("strict decoding error: unknown field {}", quoted(.0))]
     UnknownField(String),
+    #[error("strict decoding error: {0}")]
+    RepeatedField(String),
     #[error("{0} must be a string: quote it")]
     NotText(String),
     #[error(transparent)]
@@ -115,7 +120,7 @@ impl AdmissionConfiguration {
         check_type(&value, &text, &VERSIONS, KIND).map_err(in_file)?;
         reject_unknown_fields(&value, &MEMBERS).map_err(in_file)?;
         let mut read = Self::default();
-        let mut seen: Vec<&str> = Vec::new();
+        let mut seen = BTreeMap::new();
         for (at, plugin) in value["plugins"].as_array().into_iter().flatten().enumerate() {
             let mut fields = plugin.as_object().into_iter().flat_map(|map| map.keys());
             if let Some(field) = fields.find(|name| !PLUGIN_FIELDS.contains(&name.as_str())) {
@@ -129,9 +134,13 @@ impl AdmissionConfiguration {
             }
             let name = plugin["name"].as_str().unwrap_or_default();
             // Compat: if a plugin has several entries, only the first is used.
-            if !seen.contains(&name) {
-                seen.push(name);
-                read.read_plugin(name, plugin, path, runs)?;
+            match seen.insert(name, plugin) {
+                None => read.read_plugin(name, plugin, path, runs)?,
+                Some(earlier) if earlier == plugin || !runs(name) => {}
+                Some(_) => {
+                    let reason = "only the first of its entries is read".to_owned();
+                    read.incomplete_plugins.push((name.to_owned(), reason));
+                }
             }
         }
         Ok(read)
@@ -195,8 +204,14 @@ impl AdmissionConfiguration {
                     "Configuration",
                 )?;
                 self.tolerations = PodTolerationRestriction::read(value)?;
+                self.record_unknown_fields(name, value, |it| {
+                    ["default", "whitelist"].contains(&it)
+                });
             }
-            "PodNodeSelector" => self.node_selector = PodNodeSelector::read(value)?,
+            "PodNodeSelector" => {
+                self.node_selector = PodNodeSelector::read(value)?;
+                self.record_unknown_fields(name, value, PodNodeSelector::is_field);
+            }
             "ResourceQuota" => {
                 check_type(value, text, &OLD_QUOTA_VERSIONS, "Configuration").or_else(|_| {
                     check_type(value, text, &VERSIONS[..1], "ResourceQuotaConfiguration")
@@ -207,6 +222,17 @@ impl AdmissionConfiguration {
             _ => self.read_static_manifests(name, value, text)?,
         }
         Ok(())
+    }
+
+    /// Records unknown fields instead of rejecting them, for the plugins in whose settings
+    /// kube-apiserver skips such fields.
+    fn record_unknown_fields(&mut self, name: &str, value: &Value, is_known: fn(&str) -> bool) {
+        for field in value.as_object().into_iter().flat_map(|map| map.keys()) {
+            if !is_known(field) && !["apiVersion", "kind", "metadata"].contains(&field.as_str()) {
+                let reason = format!("unknown field {}", quoted(field));
+                self.incomplete_plugins.push((name.to_owned(), reason));
+            }
+        }
     }
 
     /// Reads the settings of a plugin that runs webhooks or policies.
@@ -264,8 +290,13 @@ impl AdmissionConfiguration {
     }
 }
 
+/// Rejects a repeated key, because it would hide a setting.
 fn decode_yaml(text: &str) -> Result<Value, InvalidDocument> {
-    Ok(decode::yaml(text.as_bytes(), Limits::default())?.value)
+    let document = decode::yaml(text.as_bytes(), Limits::default())?;
+    match document.duplicates.into_iter().next() {
+        Some(duplicate) => Err(InvalidDocument::RepeatedField(duplicate)),
+        None => Ok(document.value),
+    }
 }
 
 fn check_type(

@@ -25,11 +25,14 @@ impl PodNodeSelector {
     /// Reads the plugin's configuration. Compat: it has no kind, and the case of its field is free.
     pub(super) fn read(configuration: &Value) -> Result<Self, serde_json::Error> {
         let mut fields = configuration.as_object().into_iter().flatten();
-        let found =
-            fields.find(|(name, _)| name.eq_ignore_ascii_case("podNodeSelectorPluginConfig"));
+        let found = fields.find(|(name, _)| Self::is_field(name));
         let selectors: Option<_> =
             serde_json::from_value(found.map(|it| it.1.clone()).unwrap_or_default())?;
         Ok(Self(selectors.unwrap_or_default()))
+    }
+
+    pub(super) fn is_field(name: &str) -> bool {
+        name.eq_ignore_ascii_case("podNodeSelectorPluginConfig")
     }
 
     fn configured(&self, name: &str) -> &str {

@@ -140,6 +140,7 @@ async fn runtime_config_switches_apis_off() {
     let table = [
         ("/apis/batch/v1/jobs", 200),
         ("/apis/batch/v1/cronjobs", 404),
+        ("/apis/batch/v1beta1/cronjobs", 404),
         ("/apis/policy/v1/poddisruptionbudgets", 404),
         ("/apis/policy/v1", 404),
         ("/openapi/v3/apis/policy/v1", 404),

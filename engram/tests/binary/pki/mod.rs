@@ -19,4 +19,5 @@ mod oidc_provider;
 mod review_webhooks;
 mod rig;
 mod rotation;
+mod unenforced;
 mod x509;

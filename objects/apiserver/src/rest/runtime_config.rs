@@ -47,15 +47,15 @@ impl RuntimeConfig {
         Ok(RuntimeConfig(switches))
     }
 
-    /// Returns the keys that have no effect, because they name no API that Engram has.
-    pub fn unknown_keys(&self) -> impl Iterator<Item = &str> {
+    /// Returns the entries that have no effect, because they name no API that Engram has.
+    pub fn unknown_keys(&self) -> impl Iterator<Item = (&str, bool)> {
         let is_known = |key: &String| {
             let mut resources = Schema::builtin().resources().iter();
             resources.any(|it| keys(&it.group, &it.version, &it.plural).contains(key))
         };
-        // A disabled wildcard such as `api/alpha=false` is satisfied even if no API matches it.
-        let wanted = self.0.iter().filter(|(key, is_on)| **is_on || !key.starts_with("api/"));
-        wanted.map(|(key, _)| key).filter(move |key| !is_known(key)).map(String::as_str)
+        // This wildcard is satisfied even if no API matches it.
+        let wanted = self.0.iter().filter(|(key, is_on)| **is_on || *key != "api/alpha");
+        wanted.filter(move |(key, _)| !is_known(key)).map(|(key, is_on)| (key.as_str(), *is_on))
     }
 
     /// Returns whether a resource is enabled.
@@ -63,8 +63,14 @@ impl RuntimeConfig {
         if self.0.is_empty() || resource.custom.is_some() {
             return true;
         }
-        let keys = keys(&resource.facts.group, &resource.facts.version, &resource.facts.plural);
-        keys.iter().find_map(|key| self.0.get(key)).copied().unwrap_or(true)
+        let facts = &resource.facts;
+        let find = |keys: &[String]| keys.iter().find_map(|key| self.0.get(key)).copied();
+        let own = keys(&facts.group, &facts.version, &facts.plural);
+        // Kubernetes lacks `batch/v1beta1`, so an operator who disables CronJobs names only `v1`.
+        if facts.group == "batch" && find(&keys("batch", "v1", &facts.plural)) == Some(false) {
+            return find(&own[..2]).unwrap_or(false);
+        }
+        find(&own).unwrap_or(true)
     }
 }
 

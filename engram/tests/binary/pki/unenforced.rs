@@ -1,0 +1,75 @@
+//! A setting that would grant access if it were ignored takes effect or stops the start.
+
+use serde_json::json;
+
+use super::rig::Rig;
+
+const FILE: &str = "--admission-control-config-file=admission.yaml";
+
+fn write_plugins(rig: &Rig, plugins: &str) {
+    let head = "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration";
+    rig.write("admission.yaml", &format!("{head}\nplugins: [{plugins}]"));
+}
+
+async fn assert_rejected(rig: &Rig, flags: &str, message: &str) {
+    let (has_succeeded, error) = rig.run(&rig.apiserver_line(flags)).await;
+    assert!(!has_succeeded && error.contains(message), "{message}: {error}");
+}
+
+#[tokio::test]
+async fn each_unenforced_protection_stops_the_start_until_it_is_waived() {
+    let rig = Rig::start().await;
+    write_plugins(
+        &rig,
+        "{name: PodSecurty, path: a}, {name: PodSecurity}, {name: PodSecurity, path: b}, \
+         {name: PodNodeSelector, configuration: {podNodeSelectorConfig: {}}}, \
+         {name: PodTolerationRestriction, configuration: {whiteList: [], kind: Configuration, \
+         apiVersion: podtolerationrestriction.admission.k8s.io/v1alpha1}}",
+    );
+    let mut flags = format!(
+        "{FILE} --service-account-signing-endpoint=signer.sock --admission-control=AlwaysDeny \
+         --feature-gates=WatchList=false,ProcMountType=true,kube:PodCertificateRequest=false \
+         --runtime-config=batch/v1/CronJobs=false,api/al=false,extensions/v1beta1=false \
+         --enable-admission-plugins=NodeRestrictions,LimitRanger,EventRateLimit,NamespaceExists \
+         --enable-admission-plugins=PodNodeSelector,PodTolerationRestriction \
+         --disable-admission-plugins=LimitRanger --emulated-version=1.36"
+    );
+    let names = "service-account-signing-endpoint emulated-version PodCertificateRequest api/al \
+                 batch/v1/CronJobs NodeRestrictions LimitRanger AlwaysDeny EventRateLimit \
+                 PodSecurty PodSecurity PodNodeSelector PodTolerationRestriction";
+    for name in names.split(' ') {
+        let waiver = format!(" --allow-unenforced={name}");
+        assert_rejected(&rig, &flags, &waiver).await;
+        flags += &waiver;
+    }
+    let _server = rig.apiserver(&flags).await;
+}
+
+#[tokio::test]
+async fn unusable_settings_of_a_protection_stop_the_start() {
+    let rig = Rig::start().await;
+    let flags = format!("{FILE} --enable-admission-plugins=ImagePolicyWebhook");
+    rig.write("exec", "users: [{name: '*', user: {exec: {command: a}}}]");
+    for (name, settings, message) in [
+        ("ImagePolicy", "null", "ImagePolicyWebhook needs its settings"),
+        ("ImagePolicy", "{}", "missing field `imagePolicy`"),
+        ("ImagePolicy", "{imagePolicy: {kubeConfigFile: a}}", "cannot read a"),
+        ("ImagePolicy", "{imagePolicy: {kubeConfigFile: a, allowTTL: 1801}}", "allowTTL must"),
+        ("ImagePolicy", "{imagePolicy: {}, imagePolicy: {}}", "strict decoding error"),
+        ("ValidatingAdmission", "{kubeConfigFile: exec}", "exec: is not supported"),
+    ] {
+        write_plugins(&rig, &format!("{{name: {name}Webhook, configuration: {settings}}}"));
+        assert_rejected(&rig, &flags, message).await;
+    }
+    assert_rejected(&rig, "--requestheader-allowed-names=,", "only blank names").await;
+}
+
+#[tokio::test]
+async fn admission_control_flag_enables_its_plugins() {
+    let rig = Rig::start().await;
+    let _server = rig.apiserver("--admission-control=DenyServiceExternalIPs").await;
+    let spec = json!({"ports": [{"port": 80}], "externalIPs": ["192.0.2.1"]});
+    let service = json!({"metadata": {"name": "a"}, "spec": spec});
+    let line = "POST /api/v1/namespaces/default/services";
+    assert_eq!(rig.admin().await.send(line, &[], &service).await.0, 403);
+}
