@@ -104,6 +104,10 @@ pub(crate) const HONOURED: &[Flag] = &[
         "authorization-policy-file",
         "the policies for ABAC mode, one JSON object per line; read at startup",
     ),
+    supported(
+        "tls-curve-preferences",
+        "the allowed key exchanges, by number: 23, 24, 29, 4588 (all)",
+    ),
     supported("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
     supported(
         "tls-cipher-suites",
@@ -209,7 +213,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("storage-backend", NO_SUCH_SETTING),
     ignored("storage-initialization-timeout", NO_SUCH_SETTING),
     ignored("storage-media-type", "objects are stored as JSON, which kube-apiserver reads too"),
-    ignored("tls-curve-preferences", NO_SUCH_SETTING),
     ignored("tracing-config-file", NO_SUCH_SETTING),
     ignored("vmodule", NO_SUCH_SETTING),
     ignored("watch-cache", "the watch cache is always on").switch(),

@@ -103,7 +103,8 @@ impl ApiServerSetup {
                 }
             };
         let version_min = given.last("tls-min-version").unwrap_or_default();
-        options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
+        options.tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?
+            .with_curves(&given.list("tls-curve-preferences"))?;
         read_connections_and_apis(&mut given, &mut options)?;
         options.simulated_metrics = given.is_on("simulated-metrics", false);
         access_flags::read(&given, &mut options)?;

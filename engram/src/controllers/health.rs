@@ -62,6 +62,10 @@ pub(crate) const HEALTH_FLAGS: &[Flag] = &[
         "the serving certificate of that port (a self-signed one, kept in memory)",
     ),
     supported("tls-private-key-file", "the key of that certificate"),
+    supported(
+        "tls-curve-preferences",
+        "the allowed key exchanges, by number: 23, 24, 29, 4588 (all)",
+    ),
     supported("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
     supported("tls-cipher-suites", "the TLS 1.2 cipher suites; weak suites are never offered"),
     supported(
@@ -132,7 +136,8 @@ impl HealthSettings {
             CalledAs::Scheduler => (Ipv4Addr::UNSPECIFIED, SCHEDULER_PORT),
         };
         let version_min = given.last("tls-min-version").unwrap_or_default();
-        let tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?;
+        let tls = TlsLimits::read(version_min, &given.list("tls-cipher-suites"))?
+            .with_curves(&given.list("tls-curve-preferences"))?;
         let file = |flag| given.non_empty(flag).map(str::to_owned);
         let certificate = match (file("tls-cert-file"), file("tls-private-key-file")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),

@@ -54,7 +54,6 @@ pub(crate) const IGNORED_BY_BOTH: &[Flag] = &[
     ignored("requestheader-uid-headers", TOKENS_ONLY),
     ignored("requestheader-username-headers", TOKENS_ONLY),
     ignored("show-hidden-metrics-for-version", FIXED_METRICS),
-    ignored("tls-curve-preferences", NO_SUCH_SETTING),
     ignored("tls-sni-cert-key", "the port has only one certificate"),
     ignored("vmodule", NO_SUCH_SETTING),
 ];

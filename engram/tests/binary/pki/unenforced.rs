@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::rig::Rig;
+use super::rig::{Rig, dial};
 
 const FILE: &str = "--admission-control-config-file=admission.yaml";
 
@@ -72,4 +72,14 @@ async fn admission_control_flag_enables_its_plugins() {
     let service = json!({"metadata": {"name": "a"}, "spec": spec});
     let line = "POST /api/v1/namespaces/default/services";
     assert_eq!(rig.admin().await.send(line, &[], &service).await.0, 403);
+}
+
+#[tokio::test]
+async fn only_the_listed_key_exchanges_are_used() {
+    let rig = Rig::start().await;
+    let _server = rig.apiserver("--tls-curve-preferences=24,25").await;
+    let stream = dial(rig.port, None, None).await;
+    let group = stream.get_ref().1.negotiated_key_exchange_group().expect("negotiated");
+    assert_eq!(u16::from(group.name()), 24);
+    assert_rejected(&rig, "--tls-curve-preferences=25", "at least one of").await;
 }

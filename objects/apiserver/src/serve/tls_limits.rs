@@ -1,4 +1,4 @@
-//! The minimum TLS version and the allowed TLS 1.2 cipher suites.
+//! The minimum TLS version, the allowed TLS 1.2 cipher suites and the allowed key exchanges.
 //!
 //! Invariant: a limit only restricts the set that rustls offers, and an unknown name is rejected.
 
@@ -12,6 +12,8 @@ pub struct TlsLimits {
     only_tls_13: bool,
     /// The allowed cipher suites, by IANA name; empty allows all.
     suites: Vec<String>,
+    /// The allowed key exchanges, by IANA number; empty allows all.
+    curves: Vec<u16>,
 }
 
 /// Cipher suites that kube-apiserver accepts but rustls lacks, because they have no forward secrecy
@@ -44,6 +46,8 @@ pub enum TlsLimitsError {
     Version(String),
     #[error("Cipher suite {0} not supported or doesn't exist")]
     CipherSuite(String),
+    #[error("--tls-curve-preferences must list numbers, and at least one of {0:?}")]
+    Curves(Vec<u16>),
 }
 
 impl TlsLimits {
@@ -71,7 +75,21 @@ impl TlsLimits {
             }
             chosen.push(whole);
         }
-        Ok(TlsLimits { only_tls_13, suites: chosen })
+        Ok(TlsLimits { only_tls_13, suites: chosen, curves: Vec::new() })
+    }
+
+    /// Adds the values of `--tls-curve-preferences`.
+    ///
+    /// *Errors*: a value is not a number, or rustls has none of the key exchanges.
+    pub fn with_curves(self, numbers: &[String]) -> Result<Self, TlsLimitsError> {
+        let offered: Vec<u16> =
+            self.provider().kx_groups.iter().map(|it| it.name().into()).collect();
+        match numbers.iter().map(|number| number.parse()).collect::<Result<Vec<u16>, _>>() {
+            Ok(curves) if curves.is_empty() || curves.iter().any(|it| offered.contains(it)) => {
+                Ok(Self { curves, ..self })
+            }
+            _ => Err(TlsLimitsError::Curves(offered)),
+        }
     }
 
     /// Returns the crypto provider with only the allowed suites. Compat: the TLS 1.3 suites are
@@ -83,6 +101,9 @@ impl TlsLimits {
                 || self.suites.is_empty()
                 || self.suites.contains(&name_of(suite))
         });
+        if !self.curves.is_empty() {
+            provider.kx_groups.retain(|group| self.curves.contains(&group.name().into()));
+        }
         provider
     }
 
