@@ -17,6 +17,7 @@ use apiserver::rest::{
 use apiserver::serve::TlsLimits;
 use controller_runtime::Client;
 use controller_runtime::api::reviews::authorize_path;
+use controller_runtime::connect::connect_following;
 use controller_runtime::health::Health;
 use controller_runtime::leader;
 use controller_runtime::metrics::MetricFamily;
@@ -36,8 +37,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
-use super::CalledAs;
+use super::connection::choose_proxy;
 use super::watchdog::Watchdog;
+use super::{CalledAs, read_file};
 use crate::component::flags::{Flag, GivenFlags, supported};
 
 /// The default ports for health checks and metrics. Compat: these are the ports of
@@ -68,6 +70,10 @@ pub(crate) const HEALTH_FLAGS: &[Flag] = &[
     ),
     supported("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
     supported("tls-cipher-suites", "the TLS 1.2 cipher suites; weak suites are never offered"),
+    supported(
+        "authorization-kubeconfig",
+        "the API server that reviews the tokens and permissions of clients (--kubeconfig)",
+    ),
     supported(
         "authorization-always-allow-paths",
         "the paths that need no token; a trailing * matches any suffix (/healthz,/readyz,/livez)",
@@ -115,6 +121,8 @@ pub(crate) struct HealthSettings {
     tls: TlsLimits,
     certificate: Option<Arc<Reloading<CertifiedKey>>>,
     open_paths: Vec<String>,
+    /// The path of the kubeconfig for reviews, if it differs from that of the controllers.
+    reviewer: Option<String>,
 }
 
 struct HealthServer {
@@ -166,6 +174,8 @@ impl HealthSettings {
             tls,
             certificate,
             open_paths,
+            reviewer: file("authorization-kubeconfig")
+                .filter(|path| Some(path.as_str()) != given.last("kubeconfig")),
         })
     }
 
@@ -181,11 +191,16 @@ impl HealthSettings {
         self,
         health: Health,
         certificates: Arc<CertificateExpiries>,
-        client: Client,
+        mut client: Client,
     ) -> Result<()> {
         let address = SocketAddr::new(self.address, self.port.unwrap_or(self.default_port));
         if address.port() == 0 {
             return Ok(());
+        }
+        if let Some(path) = &self.reviewer {
+            let text = read_file(path).context("--authorization-kubeconfig")?;
+            let connected = connect_following(Some(path.as_ref()), &text, None, choose_proxy).await;
+            client = connected.context("--authorization-kubeconfig")?.0;
         }
         let acceptor = self.acceptor()?;
         let listener = match apiserver::serve::listen(address) {

@@ -1,8 +1,9 @@
 //! A setting that would grant access if it were ignored takes effect or stops the start.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::rig::{Rig, dial};
+use super::rig::{Client, Rig, dial};
+use crate::support::Process;
 
 const FILE: &str = "--admission-control-config-file=admission.yaml";
 
@@ -82,4 +83,26 @@ async fn only_the_listed_key_exchanges_are_used() {
     let group = stream.get_ref().1.negotiated_key_exchange_group().expect("negotiated");
     assert_eq!(u16::from(group.name()), 24);
     assert_rejected(&rig, "--tls-curve-preferences=25", "at least one of").await;
+}
+
+#[tokio::test]
+async fn cluster_of_the_authorization_kubeconfig_decides_who_reads_metrics() {
+    let (guest, host) = tokio::join!(Rig::start(), Rig::start());
+    guest.write("tokens", "guest,guest,1\n");
+    host.write("tokens", "host,host,1\n");
+    let flags = "--token-auth-file=tokens";
+    let _servers = tokio::join!(guest.apiserver(flags), host.apiserver(flags));
+    let port = guest.port + 100;
+    let line = format!(
+        "controllers --controllers=ttl --secure-port={port} --kubeconfig=pki/admin.kubeconfig \
+         --authorization-kubeconfig={}",
+        host.path("pki/admin.kubeconfig").display()
+    );
+    let child = guest.command(&line).spawn().expect("it starts");
+    let _controllers = Process::once_logged(child, port, "serving health checks").await;
+    for (token, code) in [("Bearer guest", 401), ("Bearer host", 200)] {
+        let mut client = Client::connect(port, None, None).await;
+        let headers = [("authorization", token.as_bytes())];
+        assert_eq!(client.send("GET /metrics", &headers, &Value::Null).await.0, code, "{token}");
+    }
 }
