@@ -20,7 +20,8 @@ use crate::node::ranges::RangeList;
 use crate::node::{HostFlags, NodeHost};
 
 /// The flags that a user cannot pass to a part, in addition to those that the server sets.
-const FORBIDDEN: [&str; 15] = [
+const FORBIDDEN: [&str; 16] = [
+    "client-cert-allowed-cn",
     "client-cert-allowed-hostname",
     "config-file",
     "discovery-endpoints",

@@ -28,6 +28,7 @@ const SECTIONS: [(&str, &[(&str, &str)]); 7] = [
             ("client-cert-auth", "client-cert-auth"),
             ("trusted-ca-file", "trusted-ca-file"),
             ("auto-tls", "auto-tls"),
+            ("allowed-cn", "client-cert-allowed-cn"),
             ("allowed-hostname", "client-cert-allowed-hostname"),
             ("client-crl-file", "client-crl-file"),
         ],

@@ -213,6 +213,9 @@ pub const FLAGS: &[Flag] = &[
     supported("client-key-file", Text, "", "Its key."),
     supported("client-crl-file", Text, "",
         "Revoked client certificates, DER (as etcd) or PEM; read again when it changes."),
+    supported("client-cert-allowed-cn", Text, "",
+        "Engram only as a flag: accept only clients whose certificate has one of these \
+         common names."),
     supported("client-cert-allowed-hostname", Text, "",
         "Accept only clients whose certificate is valid for one of these names."),
     supported("trusted-ca-file", Text, "",

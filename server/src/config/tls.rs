@@ -162,7 +162,10 @@ fn clients(values: &Values<'_>) -> Result<TlsFiles, ConfigError> {
         revoked: values.path("client-crl-file"),
         client_cert_auth: values.switch("client-cert-auth"),
         auto: values.switch("auto-tls"),
-        allowed: allowed(&[], &values.list("client-cert-allowed-hostname"))?,
+        allowed: allowed(
+            &values.list("client-cert-allowed-cn"),
+            &values.list("client-cert-allowed-hostname"),
+        )?,
         skip_client_san: true,
     };
     check_key_pairs(&files)?;

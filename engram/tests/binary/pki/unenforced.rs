@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::rig::{Client, Rig, dial};
+use super::x509::{Issuer, cn};
 use crate::support::Process;
 
 const FILE: &str = "--admission-control-config-file=admission.yaml";
@@ -104,5 +105,34 @@ async fn cluster_of_the_authorization_kubeconfig_decides_who_reads_metrics() {
         let mut client = Client::connect(port, None, None).await;
         let headers = [("authorization", token.as_bytes())];
         assert_eq!(client.send("GET /metrics", &headers, &Value::Null).await.0, code, "{token}");
+    }
+}
+
+#[tokio::test]
+async fn store_accepts_only_the_common_names_in_its_configuration_file() {
+    let (rig, ca) = (Rig::start().await, Issuer::new("ca"));
+    rig.write("ca.crt", &ca.pair.certificate);
+    for name in ["server", "ann", "bob"] {
+        rig.write_pair(name, &ca.issue(&[cn(name)]));
+    }
+    let url = format!("https://127.0.0.1:{}", rig.port);
+    let file = json!({
+        "listen-client-urls": url, "advertise-client-urls": url,
+        "listen-peer-urls": format!("http://127.0.0.1:{}", rig.port + 1),
+        "client-transport-security": {
+            "cert-file": "server.crt", "key-file": "server.key", "trusted-ca-file": "ca.crt",
+            "allowed-cn": ["ann"],
+        },
+    });
+    rig.write("etcd.yaml", &file.to_string());
+    let child = rig.command("server --config-file=etcd.yaml").spawn().expect("it starts");
+    let _store = Process::once_logged(child, rig.port, "ready to serve").await;
+    for (name, timeout, is_allowed) in [("ann", "30s", true), ("bob", "2s", false)] {
+        let line = format!(
+            "ctl --endpoints={url} --dial-timeout={timeout} --command-timeout={timeout} \
+             --cacert=ca.crt --cert={name}.crt --key={name}.key get a"
+        );
+        let (has_succeeded, error) = rig.run(&line).await;
+        assert_eq!(has_succeeded, is_allowed, "{name}: {error}");
     }
 }
