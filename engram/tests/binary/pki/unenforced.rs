@@ -136,3 +136,12 @@ async fn store_accepts_only_the_common_names_in_its_configuration_file() {
         assert_eq!(has_succeeded, is_allowed, "{name}: {error}");
     }
 }
+
+#[tokio::test]
+async fn repeated_key_in_the_encryption_configuration_stops_the_start() {
+    let rig = Rig::start().await;
+    let file = "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n\
+                resources: [{resources: [secrets], resources: [pods], providers: [identity: {}]}]";
+    rig.write("keys.yaml", file);
+    assert_rejected(&rig, "--encryption-provider-config=keys.yaml", "strict decoding error").await;
+}

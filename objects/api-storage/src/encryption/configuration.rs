@@ -52,6 +52,8 @@ pub enum InvalidEncryption {
         quoted(.version)
     )]
     Kind { kind: String, version: String },
+    #[error("strict decoding error: {0}")]
+    RepeatedField(String),
     #[error("strict decoding error: unknown field {}", quoted(.0))]
     UnknownField(String),
     #[error("{}", .0.aggregate().unwrap_or_default())]
@@ -79,7 +81,11 @@ impl EncryptionConfiguration {
 
     /// Parses and validates a configuration in YAML or JSON.
     pub fn parse(text: &str) -> Result<Self, InvalidEncryption> {
-        let value = decode::yaml(text.as_bytes(), Limits::default())?.value;
+        let document = decode::yaml(text.as_bytes(), Limits::default())?;
+        if let Some(duplicate) = document.duplicates.into_iter().next() {
+            return Err(InvalidEncryption::RepeatedField(duplicate));
+        }
+        let value = document.value;
         check_type(&value)?;
         check_known_fields(&value, "", &["apiVersion", "kind", "resources"])?;
         let mut errors = FieldErrors::new();
