@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use proto::admin::limit_change_request::Change;
@@ -9,6 +10,9 @@ use proto::admin::{
     Client, ClientLimit, LimitChangeRequest, LimitListRequest, LimitListResponse, LimitStatus,
     PrefixQuota,
 };
+use proto::etcdserverpb::AuthUserListRequest;
+use services::etcdserverpb::auth_client::AuthClient;
+use tokio::time::timeout;
 
 use super::admin::{connect, unpack};
 use super::global::Global;
@@ -16,6 +20,9 @@ use super::show::text::printable;
 use super::show::units::{bytes, parse_bytes};
 use super::show::{Doc, MapBuilder, Table};
 use crate::ToolError;
+
+/// How long the check of a name may delay a limit, which is often set on an overloaded store.
+const USER_LIST_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum LimitVerb {
@@ -65,7 +72,7 @@ pub(crate) struct LimitSettings {
 }
 
 pub(crate) async fn run(global: &Global, verb: LimitVerb) -> Result<(), ToolError> {
-    let (change, done) = match verb {
+    let (mut change, done) = match verb {
         LimitVerb::List => return list(global).await,
         LimitVerb::Set(settings) => (settings.into_change()?, "limit set"),
         LimitVerb::Block(target) => {
@@ -81,8 +88,50 @@ pub(crate) async fn run(global: &Global, verb: LimitVerb) -> Result<(), ToolErro
         }
         LimitVerb::Remove(target) => (Change::RemoveLimit(target.into_client()?), "limit removed"),
     };
+    resolve_user(global, &mut change).await?;
     unpack(connect(global).await?.limit_change(LimitChangeRequest { change: Some(change) }).await)?;
     global.output.show_line(|| MapBuilder::new().into(), || done.to_owned())
+}
+
+/// Replaces the name of an application of `engram cluster` by its user, which is `NAME@SUFFIX`.
+/// Any other name is kept, because it may be that of a certificate or of a future user.
+async fn resolve_user(global: &Global, change: &mut Change) -> Result<(), ToolError> {
+    let (name, known, is_new) = match change {
+        Change::SetLimit(ClientLimit { client: Some(client), .. }) if !client.user.is_empty() => {
+            let mut auth = AuthClient::new(global.channel().await?);
+            let listing = timeout(USER_LIST_TIMEOUT, auth.user_list(AuthUserListRequest {}));
+            let Ok(Ok(list)) = listing.await else {
+                eprintln!("warning: cannot check that a user is named {:?}", client.user);
+                return Ok(());
+            };
+            (&mut client.user, list.into_inner().users, true)
+        }
+        Change::RemoveLimit(client) if !client.user.is_empty() => {
+            let list = unpack(connect(global).await?.limit_list(LimitListRequest {}).await)?;
+            let users = list.limits.into_iter().filter_map(|it| Some(it.limit?.client?.user));
+            (&mut client.user, users.collect(), false)
+        }
+        _ => return Ok(()),
+    };
+    if known.is_empty() || known.contains(name) {
+        return Ok(());
+    }
+    let is_suffix = |text: &str| text.len() == 16 && text.bytes().all(|it| it.is_ascii_hexdigit());
+    let prefix = format!("{name}@");
+    let users = known.iter().filter(|user| user.strip_prefix(&prefix).is_some_and(is_suffix));
+    match users.collect::<Vec<_>>().as_slice() {
+        [] if is_new => eprintln!(
+            "warning: no user is named {name:?}, so this applies only to a certificate with \
+             exactly that common name"
+        ),
+        [] => {}
+        [user] => {
+            eprintln!("{name:?} is the user {user:?}");
+            name.clone_from(user);
+        }
+        all => return Err(ToolError::Usage(format!("{name:?} is ambiguous: use one of {all:?}"))),
+    }
+    Ok(())
 }
 
 impl LimitTarget {

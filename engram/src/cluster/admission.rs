@@ -4,6 +4,7 @@
 //! because the new server promotes itself once it runs; both calls can be repeated.
 
 use anyhow::{Context as _, Result, ensure};
+use apiserver::rest::DenyList as _;
 use controllers::joining::ClusterApi;
 use futures::future::join_all;
 use jiff::Timestamp;
@@ -11,6 +12,8 @@ use proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 use server::version::ENGRAM_VERSION;
 use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::context::{ServerContext, StartStage};
@@ -75,8 +78,13 @@ struct JoinPlan {
 }
 
 /// Runs the checks, and changes nothing.
-pub(crate) async fn offer(context: &ServerContext, request: &JoinRequest) -> Result<JoinOffer> {
-    let JoinPlan { running_voters: voters, replaced, .. } = check(context, request).await?;
+pub(crate) async fn offer(
+    context: &ServerContext,
+    request: &JoinRequest,
+    remote: IpAddr,
+) -> Result<JoinOffer> {
+    let JoinPlan { running_voters: voters, replaced, .. } =
+        check(context, request, CHECK_CALL, remote).await?;
     let keyring = Keyring::load(&context.local.folder.0)?;
     let mut inherited = context.local.state.given.merge().unwrap_or_default();
     inherited.retain(|name, _| name.starts_with("backup-"));
@@ -90,8 +98,13 @@ pub(crate) async fn offer(context: &ServerContext, request: &JoinRequest) -> Res
 }
 
 /// Runs the checks again, and adds the server.
-pub(crate) async fn add(context: &ServerContext, request: &JoinRequest) -> Result<JoinGrant> {
-    let (plan, store, server) = (check(context, request).await?, context.store()?, &request.server);
+pub(crate) async fn add(
+    context: &ServerContext,
+    request: &JoinRequest,
+    remote: IpAddr,
+) -> Result<JoinGrant> {
+    let plan = check(context, request, ADD_CALL, remote).await?;
+    let (store, server) = (context.store()?, &request.server);
     if let Some(old) = &plan.replaced {
         replace::remove_replaced(context, old).await?;
     }
@@ -135,14 +148,29 @@ async fn add_learner(store: &StoreClient, server: &ServerRecord, is_recorded: bo
     Ok(added.member.context("the store returned no member")?.id)
 }
 
-async fn check(context: &ServerContext, request: &JoinRequest) -> Result<JoinPlan> {
+async fn check(
+    context: &ServerContext,
+    request: &JoinRequest,
+    call: &str,
+    remote: IpAddr,
+) -> Result<JoinPlan> {
     let received_s = Timestamp::now().as_second();
     ensure!(
         context.has_reached(StartStage::StoreReady),
         "the server is starting, or has no quorum"
     );
     let (store, new) = (context.store()?, &request.server);
-    token::verify(&store, &request.secret).await?;
+    let token_id = token::derive_id(&request.secret);
+    if let Err(error) = token::verify(&store, &request.secret).await {
+        // Anyone can cause a rejection, so at most one is logged in a second.
+        static REJECTED_AT_S: AtomicI64 = AtomicI64::new(0);
+        if REJECTED_AT_S.swap(received_s, Ordering::Relaxed) != received_s {
+            tracing::warn!(token_id, %remote, call, %error, "a server's join token was rejected");
+        }
+        return Err(error);
+    }
+    let name = format!("{:.63}", new.name);
+    tracing::info!(token_id, %remote, call, name, "a server's join token was used");
     check_machine(context, request, received_s).or_else(|error| reject(error.to_string()))?;
     if let Some(raised) = context.member.get().and_then(|it| it.reader().alarms().pop()) {
         return reject(format!(
@@ -227,6 +255,9 @@ async fn check_worker_name(
 ) -> Result<()> {
     if context.local.state.cluster.store_only {
         return Ok(());
+    }
+    if context.deny_list.denies_node(&new.name) {
+        return reject(format!("the worker {:?} is revoked: choose another --name", new.name));
     }
     let api = ClusterApi::open(&context.local.folder.pki().admin_kubeconfig(), None).await?;
     match api.node(&new.name).await?.and_then(|node| node.address) {

@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::folder::LocalServer;
+use super::keys::ServerDenyList;
 use super::records::StoreClient;
 use crate::controllers::watchdog::Watchdog;
 
@@ -24,6 +25,7 @@ pub(crate) enum StartStage {
 
 pub(crate) struct ServerContext {
     pub(crate) local: LocalServer,
+    pub(crate) deny_list: Arc<ServerDenyList>,
     /// The store member, as soon as it has opened its data. It may have no quorum.
     pub(crate) member: OnceLock<Arc<Member>>,
     /// The storage of the API server, once that has started.

@@ -111,6 +111,7 @@ async fn start_apiserver(
     connections: Connections,
 ) -> Result<Server> {
     let ApiServerSetup { mut options, store, component } = setup;
+    options.deny_list = Some(context.deny_list.clone());
     crate::component::process::publish(component.flags);
     member.report_api_server(Arc::clone(&options.usage));
     let service = serve::in_process(server::client_service(member).as_user(ROOT));
@@ -172,6 +173,7 @@ async fn read_state(context: Arc<ServerContext>) -> Result<ControlPlaneState> {
     Ok(ControlPlaneState {
         servers: servers.collect(),
         other_names: records.into_iter().flat_map(|it| it.tls_sans).collect(),
+        revoked_workers: context.deny_list.list_workers(),
         ca_bundle: keyring.ca_bundle(CaName::Kubernetes),
         generation: keyring.generation,
     })

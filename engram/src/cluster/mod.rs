@@ -73,6 +73,10 @@ enum ClusterAction {
     Kubeconfig(keys::KubeconfigCommand),
     /// Issue, renew or revoke the certificate of a store client, limited to a prefix
     Credentials(keys::CredentialsCommand),
+    /// List who has access to the cluster, and who has been revoked
+    Access,
+    /// End the access of a user, an application or a worker, including its open connections
+    Revoke(keys::RevokeCommand),
     /// Replace the CAs or another key of the cluster, without downtime
     Rotate(keys::RotateCommand),
 }
@@ -107,6 +111,8 @@ async fn execute(matches: &ArgMatches) -> Result<()> {
         ClusterAction::Env => keys::print_environment(&folder.open()?).await,
         ClusterAction::Kubeconfig(command) => command.run(&folder.open()?).await,
         ClusterAction::Credentials(command) => command.run(&folder.open()?).await,
+        ClusterAction::Access => keys::print_access(&folder.open()?).await,
+        ClusterAction::Revoke(command) => command.run(&folder.open()?).await,
         ClusterAction::Rotate(command) => command.run(&folder.open()?).await,
         ClusterAction::Maintenance(command) => command.run(&folder, matches).await,
         ClusterAction::Token(command) => command.run(&folder.open()?).await,

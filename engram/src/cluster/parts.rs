@@ -13,7 +13,7 @@ use server::config::{self, Resolution};
 
 use super::flags::SettingFlags;
 use super::folder::{LocalServer, ServerPhase, ServerState};
-use super::keys::write_pki;
+use super::keys::{discard_privileged_kubelet_client, write_pki};
 use crate::apiserver::ApiServerSetup;
 use crate::controllers::{CalledAs, ControllersSetup};
 use crate::node::ranges::RangeList;
@@ -64,6 +64,7 @@ impl ServerParts {
         let node_name = state.given.merge()?.remove("node-name").and_then(|mut all| all.pop());
         state.server.node = flags.node.then(|| node_name.unwrap_or(state.server.name.clone()));
         state.certificate_lifetime_s = flags.certificate_lifetime.map(|it| it.as_secs());
+        discard_privileged_kubelet_client(&local.folder.0)?;
         write_pki(&local.folder.0, &local.names())?;
         let store = read_store(local, &flags).context("--store-arg")?;
         if local.state.cluster.store_only {

@@ -11,7 +11,7 @@ use apiserver::rest::Connections;
 use futures::FutureExt as _;
 use proto::peer::ask_leader_request::Request as LeaderRequest;
 use proto::{authpb, etcdserverpb as pb};
-use server::config::Resolution;
+use server::config::{DeniedNames, Resolution};
 use server::tls::Tls;
 use server::{Member, RepairProgress};
 use tokio::net::TcpListener;
@@ -24,7 +24,7 @@ use super::banner::Banner;
 use super::context::{ServerContext, StartStage};
 use super::control_plane;
 use super::folder::{LocalServer, ServerFolder, ServerPhase};
-use super::keys::{encrypt_adopted_secrets, keep_renewed};
+use super::keys::{ServerDenyList, encrypt_adopted_secrets, follow_deny_list, keep_renewed};
 use super::maintenance::monitor;
 use super::management::service;
 use super::parts::{KubernetesParts, ServerParts};
@@ -87,8 +87,10 @@ pub(crate) async fn run(
     }
     file_limit::raise();
     let (failures, failed) = mpsc::channel(1);
+    let deny_list = Arc::new(ServerDenyList::load(&local.folder));
     let context = Arc::new(ServerContext {
         local,
+        deny_list: Arc::clone(&deny_list),
         member: OnceLock::new(),
         encrypted_storage: OnceLock::new(),
         manifest_problems: watch::Sender::default(),
@@ -98,6 +100,8 @@ pub(crate) async fn run(
         shutdown: CancellationToken::new(),
         failures,
     });
+    config.tls.denied_names =
+        Some(DeniedNames(Arc::new(move |user| deny_list.denies_store_user(user))));
     let tls = Tls::load(&config.tls, &config.data_dir, &[], &config.listen_peer_urls)?;
     let tls = tls.peers.context("the peer port has no certificate")?;
     // The API port and the store's client port share the file descriptors of one process.
@@ -137,7 +141,8 @@ async fn finish(
     if result.as_ref().is_err_and(anyhow::Error::is::<RepairGranted>) {
         return Err(context.local.folder.exec_server()).context("cannot restart");
     }
-    if let RepairProgress::Denied(cause) = &*context.repair.borrow() {
+    let repair = context.repair.borrow().clone();
+    if let RepairProgress::Denied(cause) = repair {
         result = result.context(NeedsOperator(format!(
             "the store's data is not repaired, because {cause}; remove this server if the cluster \
              still lists it, and add it again with `engram cluster join`"
@@ -160,6 +165,7 @@ async fn finish(
 fn start_tasks(context: &Arc<ServerContext>) {
     context.spawn(keep_renewed(context.local.clone()));
     context.spawn(encrypt_adopted_secrets(Arc::clone(context)));
+    context.spawn(follow_deny_list(Arc::clone(context)));
     context.spawn(report_waiting(Arc::clone(context)));
     monitor::start(context);
 }
@@ -167,7 +173,8 @@ fn start_tasks(context: &Arc<ServerContext>) {
 async fn report_waiting(context: Arc<ServerContext>) -> Result<()> {
     let ready = context.wait_for(StartStage::StoreReady);
     if tokio::time::timeout(PROGRESS_INTERVAL, ready).await.is_err() {
-        let awaited = match *context.repair.borrow() {
+        let repair = context.repair.borrow().clone();
+        let awaited = match repair {
             RepairProgress::Waiting(_) => "a repair",
             _ => "a quorum and its data",
         };
@@ -218,6 +225,10 @@ impl Sidecar for ServerSidecar {
         // A store that is over its quota rejects the write, but must start so that it can shrink.
         if let Err(error) = update_record(&store, &local.state.server).await {
             tracing::warn!(%error, "cannot update the record of this server");
+        }
+        // Order: the member has caught up, and no port accepts clients yet.
+        if let Err(error) = self.context.deny_list.adopt_records(member) {
+            tracing::error!(%error, "cannot read the deny-list from the store");
         }
         // `recover` needs the roster, however soon the server stops.
         monitor::save_roster(&self.context).await;

@@ -120,6 +120,21 @@ impl StoreClient {
         Ok(self.read(request).await?.into_iter().map(|record| record.value).collect())
     }
 
+    /// Returns the rest of each key that starts with `prefix`, anywhere in the store. The read
+    /// needs no quorum, but may be out of date.
+    pub(crate) async fn list_names(&self, prefix: &str) -> Result<Vec<String>> {
+        let request = pb::RangeRequest {
+            key: prefix.to_owned().into(),
+            range_end: prefix_end(prefix.as_bytes()).into(),
+            serializable: true,
+            keys_only: true,
+            ..Default::default()
+        };
+        let found = unpack(self.kv().range(request).await)?.kvs;
+        let names = found.iter().filter_map(|kv| kv.key.strip_prefix(prefix.as_bytes()));
+        Ok(names.map(|name| String::from_utf8_lossy(name).into_owned()).collect())
+    }
+
     /// Writes a record if it still has `revision`, which is 0 for a missing record. Returns whether
     /// the record was written.
     pub(crate) async fn put_if(

@@ -16,13 +16,15 @@ use super::flags::parse_lifetime;
 use super::folder::LocalServer;
 use super::keys::Keyring;
 use super::management::reject;
-use super::records::StoreClient;
+use super::records::{PREFIX, StoreClient};
 use crate::help;
 
 pub(crate) const RECORDS: &str = "tokens/";
 const ADVICE: &str = "run `engram cluster token server` on a server, and copy the whole line";
 /// How long the record of an expired token is kept, so that a join can be told the cause.
 const EXPIRED_KEPT_S: i64 = 7 * 24 * 3600;
+/// The number of digits of its digest by which logs and lists name a server token.
+const ID_LENGTH: usize = 12;
 
 #[derive(Debug, Args)]
 pub(crate) struct TokenCommand {
@@ -86,7 +88,7 @@ pub(crate) async fn create(local: &LocalServer, role: TokenRole, ttl: Duration) 
     if let TokenRole::Node = role {
         ensure!(!local.state.cluster.store_only, "a cluster with --store-only has no nodes");
         let admin = ClusterAdmin::open(&local.folder.pki().admin_kubeconfig()).await?;
-        admin.prepare().await?;
+        admin.prepare_for_servers().await?;
         return Ok(admin.invite(ttl).await?.to_string());
     }
     let digests = Keyring::load(&local.folder.0)?.peer_ca_digests()?;
@@ -109,6 +111,22 @@ pub(crate) async fn verify(store: &StoreClient, secret: &str) -> Result<()> {
         end if end <= Timestamp::now() => reject(format!("the token expired at {end}: {ADVICE}")),
         _ => Ok(()),
     }
+}
+
+/// Returns the ID of each server token that has not expired, and its expiry in Unix time.
+pub(crate) async fn list_valid(store: &StoreClient) -> Result<Vec<(String, i64)>> {
+    let mut tokens = Vec::new();
+    for digest in store.list_names(&format!("{PREFIX}{RECORDS}")).await? {
+        let record = store.get::<TokenRecord>(&format!("{RECORDS}{digest}")).await?;
+        tokens.extend(record.map(|it| (format!("{digest:.ID_LENGTH$}"), it.value.expires_at_s)));
+    }
+    tokens.retain(|(_, end_s)| *end_s > Timestamp::now().as_second());
+    Ok(tokens)
+}
+
+/// Returns a name for a token that reveals nothing about its secret.
+pub(crate) fn derive_id(secret: &str) -> String {
+    format!("{:.ID_LENGTH$}", sha256_hex(secret.as_bytes()))
 }
 
 fn record_name(secret: &str) -> String {

@@ -162,7 +162,7 @@ async fn cluster_info_follows_the_server_with_the_newest_keys() {
             servers,
             ca_bundle,
             generation,
-            other_names: vec![],
+            ..ControlPlaneState::default()
         })
     };
     let _behind = admit(&server, &state("behind", 1));

@@ -54,7 +54,7 @@ pub use secrets::{
 pub use server_config::{MetricsDetail, ServerConfig, SocketOptions};
 pub use spans::{SAMPLES_OF, SpanSettings};
 pub use text::nearest;
-pub use tls::{AllowedNames, CIPHER_SUITES, TlsFiles, TlsSettings, TlsVersion};
+pub use tls::{AllowedNames, CIPHER_SUITES, DeniedNames, TlsFiles, TlsSettings, TlsVersion};
 pub use upkeep::UpkeepSettings;
 pub use urls::{Endpoint, Scheme};
 

@@ -4,6 +4,7 @@
 //! reads the files.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use super::values::Values;
 use super::{ConfigError, Endpoint};
@@ -86,7 +87,27 @@ pub struct TlsSettings {
     /// Whether a connection is closed once its client certificate would no longer be accepted. No
     /// flag sets this; `engram cluster` does.
     pub rechecks_connections: bool,
+    /// The clients whose certificates are revoked. Only `engram cluster` sets this too.
+    pub denied_names: Option<DeniedNames>,
 }
+
+/// A function that returns whether the certificates with a common name are revoked now.
+#[derive(Clone)]
+pub struct DeniedNames(pub Arc<dyn Fn(&str) -> bool + Send + Sync>);
+
+impl std::fmt::Debug for DeniedNames {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("DeniedNames")
+    }
+}
+
+impl PartialEq for DeniedNames {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for DeniedNames {}
 
 /// The supported TLS 1.2 cipher suites, all with forward secrecy and authenticated encryption.
 pub const CIPHER_SUITES: [&str; 6] = [
@@ -141,6 +162,7 @@ impl TlsSettings {
             cipher_suites,
             self_signed_years: values.number("self-signed-cert-validity"),
             rechecks_connections: false,
+            denied_names: None,
         };
         let auto = settings.clients.auto || settings.peers.auto;
         if auto && !(1..=100).contains(&settings.self_signed_years) {

@@ -1,4 +1,4 @@
-//! Ends a connection whose client certificate expires, or whose CA is no longer trusted. etcd
+//! Ends a connection whose client certificate expires or is revoked, or whose CA is retired. etcd
 //! checks a certificate only in the handshake, so this applies only where the settings request it.
 //!
 //! Invariant: no input is accepted after the certificate has expired, even if the process was
@@ -13,6 +13,7 @@ use futures::future::{BoxFuture, FutureExt as _, Shared};
 use rustls::pki_types::CertificateDer;
 use tokio::time::sleep;
 
+use super::certificate::PeerCertificate;
 use super::side::TlsSide;
 use crate::clock::since_1970;
 
@@ -67,8 +68,12 @@ async fn wait_until_ending(
     expiry: Duration,
 ) {
     let mut checked = None;
+    let client = chain.first().and_then(|leaf| PeerCertificate::read(leaf));
     loop {
         sleep(CHECK_INTERVAL).await;
+        if client.as_ref().is_some_and(|it| side.revoked.denies_name(&it.common_name)) {
+            return;
+        }
         let config = side.accepting();
         let is_unchanged = checked.is_some_and(|checked| Arc::ptr_eq(&checked, &config));
         if since_1970() + GRACE_PERIOD >= expiry || !(is_unchanged || side.trusts_client(&chain)) {

@@ -1,5 +1,5 @@
 //! The serial numbers of revoked certificates, from a file that is checked for changes at each
-//! verification.
+//! verification, and the names that the settings deny.
 //!
 //! Invariants: incoming connections are accepted only while the current list is readable, because a
 //! missing list might name the client. Errors in other files do not delay a new list. Compat: etcd
@@ -14,13 +14,17 @@ use parking_lot::Mutex;
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, OtherError};
 
-use super::certificate::serial;
+use super::certificate::{PeerCertificate, serial};
 use super::stamps::Stamps;
 use super::{TlsError, files};
+use crate::config::DeniedNames;
 
 /// The revocation list of one file, or an empty one.
 #[derive(Debug)]
-pub(super) struct RevocationList(Option<List>);
+pub(super) struct RevocationList {
+    list: Option<List>,
+    names: Option<DeniedNames>,
+}
 
 #[derive(Debug)]
 struct List {
@@ -38,12 +42,17 @@ struct CachedList {
 
 impl RevocationList {
     /// Loads the revocation list. *Errors*: the file is missing or is not a revocation list.
-    pub(super) fn load(file: Option<&Path>) -> Result<Self, TlsError> {
-        let Some(file) = file else { return Ok(RevocationList(None)) };
+    pub(super) fn load(file: Option<&Path>, names: Option<DeniedNames>) -> Result<Self, TlsError> {
+        let Some(file) = file else { return Ok(RevocationList { list: None, names }) };
         let file = [file.to_owned()];
         let stamps = Some(Stamps::read(&file));
         let last_good = Arc::new(files::load_revoked_serials(&file[0])?);
-        Ok(RevocationList(Some(List { file, read: Mutex::new(CachedList { stamps, last_good }) })))
+        let read = Mutex::new(CachedList { stamps, last_good });
+        Ok(RevocationList { list: Some(List { file, read }), names })
+    }
+
+    pub(super) fn denies_name(&self, common_name: &str) -> bool {
+        self.names.as_ref().is_some_and(|names| names.0(common_name))
     }
 
     /// Checks the certificates of an incoming connection.
@@ -54,7 +63,12 @@ impl RevocationList {
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
     ) -> Result<(), CertificateError> {
-        let Some(list) = &self.0 else { return Ok(()) };
+        if self.names.is_some()
+            && PeerCertificate::read(leaf).is_some_and(|it| self.denies_name(&it.common_name))
+        {
+            return Err(CertificateError::Revoked);
+        }
+        let Some(list) = &self.list else { return Ok(()) };
         let serials =
             list.current().map_err(|error| CertificateError::Other(OtherError(Arc::new(error))))?;
         check(&serials, leaf, chain)
@@ -67,7 +81,7 @@ impl RevocationList {
         leaf: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
     ) -> Result<(), CertificateError> {
-        let Some(list) = &self.0 else { return Ok(()) };
+        let Some(list) = &self.list else { return Ok(()) };
         let serials = list.current().unwrap_or_else(|_| Arc::clone(&list.read.lock().last_good));
         check(&serials, leaf, chain)
     }

@@ -34,7 +34,7 @@ pub struct TlsSide {
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     watched: Vec<PathBuf>,
-    revoked: Arc<RevocationList>,
+    pub(super) revoked: Arc<RevocationList>,
     loaded: Mutex<LoadedConfigs>,
 }
 
@@ -65,7 +65,8 @@ impl TlsSide {
         let versions = versions(settings);
         let watched = watched_files(&files);
         let stamps = Stamps::read(&watched);
-        let revoked = Arc::new(RevocationList::load(files.revoked.as_deref())?);
+        let names = settings.denied_names.clone();
+        let revoked = Arc::new(RevocationList::load(files.revoked.as_deref(), names)?);
         let configs = build_configs(&files, self_signed, &provider, &versions, &revoked)?;
         if let Some(key) = &files.key {
             files::warn_if_world_readable(key);

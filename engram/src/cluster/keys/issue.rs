@@ -25,6 +25,9 @@ pub(crate) const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(20);
 /// How long before it was issued a certificate is valid. *Source*: `credentials::Authority`.
 const BACKDATE_S: i64 = 5 * 60;
 const MASTERS: &str = "system:masters";
+pub(super) const ADMIN_USER: &str = "engram-admin";
+/// The user as which the API server calls kubelets. `controllers::joining` binds its role.
+pub(super) const KUBELET_CLIENT_USER: &str = "kube-apiserver-kubelet-client";
 const SERVICE_NAMES: [&str; 4] = [
     "kubernetes",
     "kubernetes.default",
@@ -68,6 +71,18 @@ pub(crate) fn write_pki(folder: &Path, names: &ServerNames) -> Result<Range<i64>
     Ok(writer.fresh_during)
 }
 
+/// Removes the certificate for kubelets that 0.3.0 issued in `system:masters`. Only a starting
+/// server does this, because a server of 0.3.0 that still runs has not bound the narrower role.
+pub(crate) fn discard_privileged_kubelet_client(folder: &Path) -> Result<()> {
+    let path = PkiPaths::new(folder).file(paths::KUBELET_CLIENT);
+    let text = std::fs::read_to_string(&path).unwrap_or_default();
+    if Certificate::from_pem(&text).is_some_and(|it| !it.subject.organizations().is_empty()) {
+        std::fs::remove_file(&path)
+            .with_context(|| format!("cannot replace {}", path.display()))?;
+    }
+    Ok(())
+}
+
 struct PkiWriter<'a> {
     paths: PkiPaths,
     keyring: Keyring,
@@ -102,12 +117,12 @@ impl PkiWriter<'_> {
         let service = self.names.service_ips.iter().map(IpAddr::to_string);
         let server = self.server_request(service.chain(SERVICE_NAMES.map(str::to_owned)).collect());
         self.keep_or_issue(paths::APISERVER, ca, &server, &[SERVER_AUTH])?;
-        let (to_kubelets, proxy) = ("kube-apiserver-kubelet-client", "front-proxy-client");
-        self.write_client(paths::KUBELET_CLIENT, ca, to_kubelets, Some(MASTERS))?;
+        let proxy = "front-proxy-client";
+        self.write_client(paths::KUBELET_CLIENT, ca, KUBELET_CLIENT_USER, None)?;
         self.write_client(paths::FRONT_PROXY_CLIENT, CaName::FrontProxy, proxy, None)?;
         let manager = "system:kube-controller-manager";
         let controllers = self.write_client(paths::CONTROLLERS, ca, manager, None)?;
-        let admin = self.write_client(paths::ADMIN, ca, "engram-admin", Some(MASTERS))?;
+        let admin = self.write_client(paths::ADMIN, ca, ADMIN_USER, Some(MASTERS))?;
 
         let url = format!("https://{}", SocketAddr::new(self.names.address, self.names.api_port));
         let bundle = self.keyring.ca_bundle(ca);

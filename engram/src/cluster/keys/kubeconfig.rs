@@ -1,18 +1,21 @@
 //! `engram cluster kubeconfig`: a kubeconfig with a client certificate for a user.
 //!
-//! Invariant: the user has only the permissions that an administrator binds to it, because a
-//! certificate cannot be revoked.
+//! Invariant: the user has only the permissions that an administrator binds to it.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use apiserver::serve::kubeconfig::Kubeconfig;
 use clap::Args;
-use credentials::CertificateRequest;
+use credentials::digest::sha256_hex;
+use credentials::{CertificateRequest, pem};
 use hyper::Uri;
 
 use super::ca::{CLIENT_AUTH, CaName};
+use super::deny_list;
+use super::issue::{ADMIN_USER, KUBELET_CLIENT_USER};
 use super::keyring::Keyring;
+use super::revocation::HolderKind;
 use super::store_clients::IssuedCertificate;
 use crate::cluster::flags::parse_lifetime;
 use crate::cluster::folder::LocalServer;
@@ -23,12 +26,12 @@ pub(super) const RECORDS: &str = "kubeconfigs/";
 #[derive(Debug, Args)]
 pub(crate) struct KubeconfigCommand {
     /// The name of the user, as in a RoleBinding
-    #[arg(value_parser = parse_subject)]
+    #[arg(value_parser = parse_user)]
     user: String,
     /// A group of the user; may be repeated
     #[arg(long, value_parser = parse_subject)]
     group: Vec<String>,
-    /// How long the certificate is valid; it cannot be revoked
+    /// How long the certificate is valid
     #[arg(long, default_value = "720h")]
     #[arg(value_parser = |text: &str| parse_lifetime(text, Duration::from_secs(1)))]
     ttl: Duration,
@@ -58,6 +61,11 @@ impl KubeconfigCommand {
         {
             store.put_leased(&key, &issued, self.ttl.as_secs().try_into()?).await?;
         }
+        let revoked = deny_list::read(local, &store).await?;
+        let chain = pem::certificates(pair.certificate.as_bytes())?;
+        let digest = sha256_hex(chain.first().context("no certificate was issued")?);
+        let revocation = revoked.find(HolderKind::User, &self.user);
+        deny_list::exempt(local, &store, revocation, &digest).await?;
         help::print_stdout(&kubeconfig.text());
         Ok(())
     }
@@ -76,6 +84,14 @@ impl KubeconfigCommand {
             help::print_error(&format!("this server's certificate lacks {host}: see --tls-san"));
         }
     }
+}
+
+pub(super) fn parse_user(text: &str) -> Result<String> {
+    ensure!(
+        ![ADMIN_USER, KUBELET_CLIENT_USER].contains(&text),
+        "the servers use the name {text}, and only `engram cluster rotate ca` ends its certificates"
+    );
+    parse_subject(text)
 }
 
 fn parse_subject(text: &str) -> Result<String> {

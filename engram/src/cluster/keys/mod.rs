@@ -2,11 +2,14 @@
 //!
 //! `keyring` holds the keys, which are the same on all servers. `issue` derives a server's
 //! certificates from them, and `paths` passes those to the parts of the server. `rotate` takes the
-//! keyring through its `stages`, and `distribution` brings each stage to all servers.
+//! keyring through its `stages`, and `distribution` brings each stage to all servers. `revoke` puts
+//! a `revocation` on the `deny_list` of each server, and `access` lists the holders of credentials.
 //!
 //! Invariant: no key is ever written to the store or to a log.
 
+mod access;
 mod ca;
+mod deny_list;
 mod distribution;
 mod issue;
 mod keyring;
@@ -14,18 +17,25 @@ mod kubeconfig;
 mod nodes;
 mod paths;
 mod renewal;
+mod revocation;
+mod revoke;
 mod rotate;
 mod secrets;
 mod stages;
 mod store_clients;
 
+pub(crate) use access::print_access;
 pub(crate) use ca::CaName;
+pub(crate) use deny_list::{REVOCATIONS_CALL, ServerDenyList, follow_deny_list};
 pub(crate) use distribution::{CALLS, serve_call};
-pub(crate) use issue::{CERTIFICATE_LIFETIME_MIN, ServerNames, write_pki};
+pub(crate) use issue::{
+    CERTIFICATE_LIFETIME_MIN, ServerNames, discard_privileged_kubelet_client, write_pki,
+};
 pub(crate) use keyring::Keyring;
 pub(crate) use kubeconfig::KubeconfigCommand;
 pub(crate) use paths::PkiPaths;
 pub(crate) use renewal::{certificate_expiry_s, keep_renewed};
+pub(crate) use revoke::RevokeCommand;
 pub(crate) use rotate::RotateCommand;
 pub(crate) use secrets::encrypt_adopted_secrets;
 pub(crate) use store_clients::{CredentialsCommand, print_environment};

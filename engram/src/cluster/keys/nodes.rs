@@ -1,8 +1,10 @@
 //! Checks that nodes follow a rotation of the CAs, and passes the CAs to extension API servers.
+//! Also lists and removes the access of workers.
 
 use anyhow::{Result, ensure};
 use controllers::joining::{CA_BUNDLE_ANNOTATION, ClusterAdmin, ClusterApi, bundle_digest};
 use hyper::{Request, header};
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::ca::CaName;
@@ -30,7 +32,11 @@ pub(super) async fn check_nodes_current(local: &LocalServer, keyring: &Keyring) 
     let digest = json!(bundle_digest(keyring.ca_bundle(CaName::Kubernetes).as_bytes()));
     let is_behind = |node: &Value| node["metadata"]["annotations"][CA_BUNDLE_ANNOTATION] != digest;
     let behind = find_nodes(local, is_behind).await?.join(", ");
-    ensure!(behind.is_empty(), "these nodes have not confirmed the current CAs: {behind}");
+    ensure!(
+        behind.is_empty(),
+        "these nodes have not confirmed the current CAs: {behind}; `engram cluster revoke worker` \
+         expels a node"
+    );
     Ok(())
 }
 
@@ -49,6 +55,30 @@ pub(super) async fn publish_extension_cas(local: &LocalServer, keyring: &Keyring
 pub(super) async fn delete_join_tokens(local: &LocalServer) -> Result<()> {
     connect(local).await?.0.request_text(Request::delete(JOIN_TOKENS).body(Vec::new())?).await?;
     Ok(())
+}
+
+/// Returns the ID and the expiry of each join token that has not expired.
+pub(super) async fn list_join_tokens(
+    local: &LocalServer,
+) -> Result<Vec<(String, Option<Timestamp>)>> {
+    let list = connect(local).await?.get(JOIN_TOKENS).await?;
+    let tokens = list["items"].as_array().into_iter().flatten().filter_map(|secret| {
+        let id = secret["metadata"]["name"].as_str()?.strip_prefix("bootstrap-token-")?;
+        let end = secret.pointer("/data/expiration").and_then(|encoded| {
+            String::from_utf8(go_text::base64::decode(encoded.as_str()?).ok()?)
+                .ok()?
+                .parse::<Timestamp>()
+                .ok()
+        });
+        end.is_none_or(|end| end > Timestamp::now()).then(|| (id.to_owned(), end))
+    });
+    Ok(tokens.collect())
+}
+
+/// Deletes a worker's Node, and the tokens with which it could join under another name.
+pub(super) async fn remove_worker(local: &LocalServer, name: &str) -> Result<()> {
+    delete_join_tokens(local).await?;
+    Ok(connect(local).await?.delete(&format!("/api/v1/nodes/{name}")).await?)
 }
 
 /// Returns the names of the nodes that match.

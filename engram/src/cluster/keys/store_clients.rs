@@ -15,12 +15,14 @@ use credentials::{Certificate, CertificateRequest};
 use proto::authpb::{Permission, UserAddOptions, permission};
 use proto::etcdserverpb as pb;
 use proto::key_range::prefix_end;
+use proto::status::EtcdError;
 use serde::{Deserialize, Serialize};
 
 use super::ca::{CLIENT_AUTH, CaName};
-use super::format_time;
 use super::issue::write_if_changed;
 use super::keyring::Keyring;
+use super::revocation::HolderKind;
+use super::{deny_list, format_time, revoke};
 use crate::cluster::flags::parse_lifetime;
 use crate::cluster::folder::LocalServer;
 use crate::cluster::records::{PREFIX, ROOT, StoreClient, unpack};
@@ -68,11 +70,11 @@ pub(super) struct IssuedCertificate {
 }
 
 #[derive(Serialize, Deserialize)]
-struct CredentialsRecord {
+pub(super) struct CredentialsRecord {
     #[serde(flatten)]
-    issued: IssuedCertificate,
+    pub(super) issued: IssuedCertificate,
     /// The name of the user and of the role in the store.
-    user: String,
+    pub(super) user: String,
     prefix: Option<String>,
     read_only: bool,
 }
@@ -87,13 +89,19 @@ impl CredentialsCommand {
         let stored = store.get::<CredentialsRecord>(&key).await?;
         let (old, revision) = stored.map_or((None, 0), |it| (Some(it.value), it.revision));
         if self.revoke {
-            return revoke(
-                &store,
-                &key,
-                old.with_context(|| format!("{name} has no credentials"))?,
-            )
-            .await;
+            let known = deny_list::exchange(local, &[]).await.merged;
+            let entry = known.build_next(HolderKind::Application, name);
+            ensure!(old.is_some(), "{name} has no credentials");
+            // The deletion of the user protects the keys on the servers that have not confirmed.
+            revoke::publish(local, &entry).await?;
+            help::print_stdout(&format!("{name} has no access to any key now.\n"));
+            return Ok(());
         }
+        let revoked = deny_list::read(local, &store).await?;
+        ensure!(
+            old.as_ref().is_none_or(|it| !revoked.denies(HolderKind::Application, name, &it.user)),
+            "the revocation of {name} has not finished: first use --revoke"
+        );
         if let Some(old) =
             old.as_ref().filter(|it| (&it.prefix, &it.read_only) != (prefix, read_only))
         {
@@ -112,6 +120,8 @@ impl CredentialsCommand {
             CredentialsRecord { issued, user, prefix: prefix.clone(), read_only: *read_only };
 
         let [env, ca, client] = self.claim_files(&store.servers().await?)?;
+        let revocation = revoked.find(HolderKind::Application, name);
+        deny_list::exempt(local, &store, revocation, &record.user).await?;
         // Order: the record comes before the user, so that every user can be revoked.
         ensure!(
             store.put_if(&key, &record, revision).await?,
@@ -124,7 +134,9 @@ impl CredentialsCommand {
         let [env, ca, client] = [env.display(), ca.display(), client.display()];
         help::print_stdout(&format!(
             "{name} has {access} until {end}.\n  certificate and key  {client}\n  \
-             CA                   {ca}\n  etcdctl's variables  {env}\n"
+             CA                   {ca}\n  etcdctl's variables  {env}\n  \
+             user in the store    {}\n",
+            record.user
         ));
         Ok(())
     }
@@ -161,7 +173,7 @@ impl IssuedCertificate {
 }
 
 impl CredentialsRecord {
-    fn describe_access(&self) -> String {
+    pub(super) fn describe_access(&self) -> String {
         match (&self.prefix, self.read_only) {
             (None, _) => "access to metrics only".to_owned(),
             (Some(prefix), true) => format!("read-only access to the prefix {prefix:?}"),
@@ -202,25 +214,22 @@ async fn grant(store: &StoreClient, record: &CredentialsRecord) -> Result<()> {
         .map(drop)
 }
 
-async fn revoke(store: &StoreClient, key: &str, record: CredentialsRecord) -> Result<()> {
-    let (mut auth, name) = (store.auth(), record.user.clone());
-    ignore_repetition(auth.user_delete(pb::AuthUserDeleteRequest { name }).await)?;
-    ignore_repetition(auth.role_delete(pb::AuthRoleDeleteRequest { role: record.user }).await)?;
-    store.delete(key).await?;
-    help::print_stdout(&format!(
-        "{} has no access to any key now. Until they expire, its certificates can still read\n\
-         metrics, list the members, and use leases that have no keys.\n",
-        record.issued.name
-    ));
-    Ok(())
+/// Deletes an application's user, role and record. Each call can be repeated.
+pub(super) async fn remove(store: &StoreClient, name: &str) -> Result<()> {
+    let key = format!("{RECORDS}{name}");
+    let Some(record) = store.get::<CredentialsRecord>(&key).await? else { return Ok(()) };
+    let (mut auth, user) = (store.auth(), record.value.user);
+    ignore_repetition(auth.user_delete(pb::AuthUserDeleteRequest { name: user.clone() }).await)?;
+    ignore_repetition(auth.role_delete(pb::AuthRoleDeleteRequest { role: user }).await)?;
+    store.delete(&key).await
 }
 
 /// Ignores the error that a user or a role has already been created or deleted.
 fn ignore_repetition<T>(response: Result<tonic::Response<T>, tonic::Status>) -> Result<()> {
-    let endings = ["name already exists", "name not found"];
-    match response {
-        Err(status) if endings.iter().any(|ending| status.message().ends_with(ending)) => Ok(()),
-        response => unpack(response).map(drop),
+    use EtcdError::{RoleAlreadyExists, RoleNotFound, UserAlreadyExists, UserNotFound};
+    match response.as_ref().err().and_then(|status| EtcdError::from_message(status.message())) {
+        Some(UserAlreadyExists | UserNotFound | RoleAlreadyExists | RoleNotFound) => Ok(()),
+        _ => unpack(response).map(drop),
     }
 }
 
@@ -232,7 +241,7 @@ fn check_prefix(prefix: &str, store_only: bool) -> Result<()> {
     Ok(())
 }
 
-fn parse_name(text: &str) -> Result<String> {
+pub(super) fn parse_name(text: &str) -> Result<String> {
     ensure!(text != ROOT, "for the administrator's access, use `engram cluster env`");
     let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
     let is_valid = (1..=40).contains(&text.len()) && text.bytes().all(is_allowed);

@@ -27,7 +27,7 @@ use anyhow::Result;
 use clap::{ArgMatches, Subcommand};
 
 pub(crate) use self::archived::{find_encryption, follow_keys};
-pub(crate) use self::roster::list_left_behind;
+pub(crate) use self::roster::{list_known_servers, list_left_behind, read_records};
 pub(crate) use self::status::ClusterHealth;
 use super::folder::ServerFolder;
 use super::settings::ServerRecord;

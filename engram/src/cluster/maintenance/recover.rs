@@ -13,7 +13,7 @@ use super::survey::{Contact, Survey};
 use super::workspace::Workspace;
 use super::{join_names, majority};
 use crate::cluster::folder::{LocalServer, ServerFolder, ServerPhase};
-use crate::cluster::keys::Keyring;
+use crate::cluster::keys::{Keyring, ServerDenyList};
 use crate::cluster::settings::ServerRecord;
 use crate::confirm::ConfirmFlags;
 use crate::help;
@@ -68,6 +68,8 @@ impl RecoverCommand {
         NewStore { staged: &staged, former, known_revision }
             .fill_from_member(&folder.store_dir())
             .await?;
+        // The store lacks the revocations that were made without a quorum.
+        ServerDenyList::load(folder).save_in(&staged.folder)?;
         workspace.commit().await?;
         start_server(folder, resumes, self.foreground).await
     }

@@ -99,11 +99,23 @@ impl RemoveCommand {
         }
         help::print_stdout(&format!(
             "Removed {name}. Its disk still holds the cluster's data and keys, and perhaps the only\n\
-             copy of local volumes. Keep it safe, or \
-             replace the keys with `engram cluster rotate`.\n"
+             copy of local volumes. Keep it safe.\n{}",
+            describe_distrust(local)
         ));
         Ok(())
     }
+}
+
+fn describe_distrust(local: &LocalServer) -> String {
+    let keys: &[&str] = match local.state.cluster.store_only {
+        true => &["ca"],
+        false => &["ca", "encryption-key", "service-account-key"],
+    };
+    let commands: String =
+        keys.iter().map(|it| format!("  engram cluster rotate {it}\n")).collect();
+    format!(
+        "Only a rotation of all keys distrusts it. Block its network access, and run:\n{commands}"
+    )
 }
 
 pub(super) fn describe_removal(server: &ServerRecord) -> Vec<String> {
@@ -111,6 +123,7 @@ pub(super) fn describe_removal(server: &ServerRecord) -> Vec<String> {
     let mut steps =
         vec![format!("Remove the server {name} at {address}, which stops if it runs or returns.")];
     steps.extend(node.iter().map(|node| format!("Delete the Node {node}, and with it its pods.")));
+    steps.push(format!("Keep trusting the keys on {name}, until you rotate all keys."));
     steps
 }
 
@@ -142,14 +155,8 @@ pub(super) async fn remove_server(
     }
     if let Some(node) = &server.node {
         let api = open_api(local, via).await?;
-        if api.node(node).await?.is_some() {
-            let request =
-                hyper::Request::delete(format!("/api/v1/nodes/{node}")).body(Vec::new())?;
-            api.0
-                .request_text(request)
-                .await
-                .with_context(|| format!("cannot delete the Node {node}"))?;
-        }
+        let deleted = api.delete(&format!("/api/v1/nodes/{node}")).await;
+        deleted.with_context(|| format!("cannot delete the Node {node}"))?;
     }
     // A store that is over its quota rejects this write, which must not block the removal.
     drop(

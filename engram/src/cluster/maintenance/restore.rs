@@ -142,7 +142,9 @@ fn describe_plan(backup: &Manifest, server: &ServerRecord, is_foreign: bool) -> 
             ),
             false => format!("Go back to the data of {time}. Every later write is lost."),
         },
-        "Delete all join tokens. Other access that you revoked since then works again.".to_owned(),
+        "Delete all join tokens. Other access that you revoked since then works again: later \
+         revocations are lost, so repeat `engram cluster revoke`."
+            .to_owned(),
         format!("Make this machine the only server, as {} at {}.", server.name, server.api_url()),
         "Raise the revision, so that all clients list their data again.".to_owned(),
     ]

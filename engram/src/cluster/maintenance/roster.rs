@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use server::Member;
 use store::Reader;
 
-use crate::cluster::folder::ServerFolder;
+use crate::cluster::folder::{LocalServer, ServerFolder};
+use crate::cluster::management::CONNECT_TIMEOUT;
 use crate::cluster::records::{PREFIX, StoreClient, server_key};
 use crate::cluster::settings::ServerRecord;
 
@@ -168,6 +169,16 @@ pub(super) async fn rewrite_deleted(member: &Arc<Member>, folder: &ServerFolder)
     Ok(())
 }
 
+/// Returns the servers that the local member or its roster knows, without a quorum.
+pub(crate) async fn list_known_servers(local: &LocalServer) -> Vec<ServerRecord> {
+    let stored = async { local.store().await?.list_servers(true).await };
+    let stored = tokio::time::timeout(CONNECT_TIMEOUT, stored).await;
+    let mut servers = stored.ok().and_then(Result::ok).unwrap_or_default();
+    servers.extend(Roster::load(&local.folder).iter().flat_map(Roster::records).cloned());
+    servers.push(local.state.server.clone());
+    distinct_addresses(servers)
+}
+
 /// Returns the names of the former servers that have not joined again.
 pub(crate) fn list_left_behind(folder: &ServerFolder) -> Vec<String> {
     let Some(roster) = Roster::load(folder) else { return Vec::new() };
@@ -192,7 +203,7 @@ fn path_in(folder: &ServerFolder) -> PathBuf {
 }
 
 /// Reads one record, or all records below a name that ends with a slash.
-fn read_records<T: DeserializeOwned>(state: &Reader, name: &str) -> Result<Vec<T>> {
+pub(crate) fn read_records<T: DeserializeOwned>(state: &Reader, name: &str) -> Result<Vec<T>> {
     let mut request = RangeRequest { key: format!("{PREFIX}{name}").into(), ..Default::default() };
     if name.ends_with('/') {
         request.range_end = prefix_end(&request.key).into();

@@ -62,7 +62,8 @@ pub(crate) struct ServerReport {
 
 /// Serves [`CALL`].
 pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
-    if let RepairProgress::Waiting(details) = &*context.repair.borrow() {
+    let repair = context.repair.borrow().clone();
+    if let RepairProgress::Waiting(details) = repair {
         bail!("{AWAITS_REPAIR} ({details})");
     }
     let member = context.member.get().context("it is still opening its data")?;
@@ -211,8 +212,11 @@ impl Contact {
     }
 
     /// Returns whether the server runs, and has data with which it can be part of a quorum.
+    ///
+    /// Servers of 0.3.0 send and expect this cause only as text. With any other text the server
+    /// counts as a survivor, which prevents a recovery.
     pub(super) fn has_survived(&self) -> bool {
-        self.is_running && !self.reply.as_ref().is_err_and(|cause| cause.contains(AWAITS_REPAIR))
+        self.is_running && !self.reply.as_ref().is_err_and(|cause| cause.starts_with(AWAITS_REPAIR))
     }
 
     /// Returns whether the server is part of a quorum, and serves clients.

@@ -85,6 +85,7 @@ impl ApiPort {
 
     async fn serve(&self, mut socket: TcpStream) -> Result<()> {
         socket.set_nodelay(true)?;
+        let remote = socket.peer_addr()?.ip().to_canonical();
         let is_mutual = socket.read_u8().await? == MUTUAL_BYTE;
         let (mut tls, bytes_max) = match is_mutual {
             true => (ServerConfig::clone(&self.peer_tls.accepting()), MESSAGE_BYTES_MAX),
@@ -99,8 +100,8 @@ impl ApiPort {
         });
         let (mut stream, CallRequest { call, body }) = receiving.await??;
         let result = match stream.get_ref().1.peer_certificates() {
-            Some(_) => routes::serve_server(&self.context, &call, body).await,
-            None => routes::serve_joiner(&self.context, &call, body).await,
+            Some(_) => routes::serve_server(&self.context, &call, body, remote).await,
+            None => routes::serve_joiner(&self.context, &call, body, remote).await,
         };
         let response = result.map(CallResponse::Ok).unwrap_or_else(|error| {
             let is_final = error.downcast_ref::<CallError>().is_some_and(|error| error.is_final);

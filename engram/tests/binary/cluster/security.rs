@@ -49,7 +49,7 @@ async fn kubernetes_is_secure_and_complete_by_default() {
     assert!(tokens.iter().all(|token| !log.contains(token.split('.').nth(1).expect("a secret"))));
 }
 
-fn read_pair(server: &TestServer, name: &str) -> CertifiedKey {
+pub(super) fn read_pair(server: &TestServer, name: &str) -> CertifiedKey {
     let path = server.folder().join("pki").join(name);
     let files = PairFiles { certificate: path.clone(), key: path };
     FileReader::default().read_pair(&files).expect("a pair")

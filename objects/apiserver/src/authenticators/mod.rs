@@ -9,6 +9,6 @@ pub(crate) mod oidc;
 mod service_account;
 pub(crate) mod token_webhook;
 
-pub(crate) use bootstrap_token::BootstrapTokenCheck;
+pub(crate) use bootstrap_token::{BootstrapTokenCheck, split_token};
 pub(crate) use legacy_token::LegacyTokenCheck;
 pub(crate) use service_account::AccountTokenCheck;

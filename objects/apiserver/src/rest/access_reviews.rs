@@ -12,6 +12,9 @@ use api_base::validation::checks;
 use schema::Value;
 use serde_json::json;
 
+use super::recheck::REVOKED;
+use super::state::ApiState;
+
 const ONE_OF: &str = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
 
 /// The subject and scope of a review.
@@ -28,7 +31,7 @@ pub(super) enum ReviewSubject<'a> {
 /// Evaluates whether the reviewed action is allowed, and returns the review's status. *Errors*: 422
 /// for an invalid review.
 pub(super) async fn evaluate(
-    authorizers: &Authorizers,
+    state: &ApiState,
     about: ReviewSubject<'_>,
     review: &Value,
 ) -> Result<Value, Status> {
@@ -36,13 +39,17 @@ pub(super) async fn evaluate(
     reject_if_invalid(validate_review(about, review))?;
     let named = named_user(spec);
     let user = if let ReviewSubject::Caller(user) = about { user } else { &named };
+    // Kubelets and extension servers verify a certificate themselves, and then send a review.
+    if state.is_revoked(user) {
+        return Ok(json!({"allowed": false, "denied": true, "reason": REVOKED}));
+    }
     let on = &spec["resourceAttributes"];
     let (fields, fields_fault) = parse_fields(&on["fieldSelector"]);
     let (labels, labels_fault) = parse_labels(&on["labelSelector"]);
     let version = Some(text(on, "version")).filter(|it| !it.is_empty()).unwrap_or("*");
     let details = ActionDetails { version, labels: &labels.join(",") };
     let Verdict { is_allowed, is_denied, reason, error } =
-        authorizers.decide(&action(user, spec, &fields), details).await;
+        state.authorizers.decide(&action(user, spec, &fields), details).await;
     let faults: Vec<String> = [error, fields_fault, labels_fault].into_iter().flatten().collect();
     let mut status = json!({"allowed": is_allowed});
     if is_denied {

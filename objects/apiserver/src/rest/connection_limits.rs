@@ -2,12 +2,15 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, watch};
+
+use super::recheck::ConnectionRecheck;
 
 /// Counts the open requests of one connection.
 #[derive(Debug, Clone, Default)]
@@ -38,7 +41,14 @@ impl OpenRequests {
 /// A socket that counts against the limit until it is closed, also after a protocol upgrade.
 pub(super) struct CountedSocket {
     pub(super) socket: TcpStream,
+    pub(super) recheck: Option<Arc<ConnectionRecheck>>,
     pub(super) _permit: OwnedSemaphorePermit,
+}
+
+impl CountedSocket {
+    fn ensure_open(&self, context: &Context<'_>) -> io::Result<()> {
+        self.recheck.as_ref().map_or(Ok(()), |recheck| recheck.ensure_open(context))
+    }
 }
 
 impl AsyncRead for CountedSocket {
@@ -47,6 +57,7 @@ impl AsyncRead for CountedSocket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.ensure_open(context)?;
         Pin::new(&mut self.socket).poll_read(context, buffer)
     }
 }
@@ -57,6 +68,7 @@ impl AsyncWrite for CountedSocket {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.ensure_open(context)?;
         Pin::new(&mut self.socket).poll_write(context, bytes)
     }
 
@@ -65,6 +77,7 @@ impl AsyncWrite for CountedSocket {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.ensure_open(context)?;
         Pin::new(&mut self.socket).poll_write_vectored(context, slices)
     }
 
@@ -73,6 +86,7 @@ impl AsyncWrite for CountedSocket {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.ensure_open(context)?;
         Pin::new(&mut self.socket).poll_flush(context)
     }
 

@@ -26,6 +26,7 @@ use super::limits::{
     CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, IDLE_TIMEOUT, REQUEST_TIMEOUT,
     STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
 };
+use super::recheck::ConnectionRecheck;
 use super::request_info::Peer;
 use super::state::ApiState;
 
@@ -75,7 +76,7 @@ pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc
             () = shutdown.cancelled() => break,
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             Some((socket, permit)) = incoming.next() => {
-                let stream = CountedSocket { socket, _permit: permit };
+                let stream = CountedSocket { socket, recheck: None, _permit: permit };
                 let (tls, turns) = (Arc::clone(&tls), Arc::clone(&turns));
                 connections.spawn(connection(stream, tls, turns, Arc::clone(&state)));
             }
@@ -129,10 +130,13 @@ async fn take_turn(turns: &Semaphore) {
 }
 
 async fn serve_http(
-    stream: TlsStream<CountedSocket>,
+    mut stream: TlsStream<CountedSocket>,
     state: Arc<ApiState>,
 ) -> Result<(), hyper::Error> {
-    let (CountedSocket { socket, .. }, session) = stream.get_ref();
+    let (CountedSocket { socket, recheck, .. }, session) = stream.get_mut();
+    let chain = session.peer_certificates().unwrap_or_default();
+    *recheck = state.trust.clone().map(|trust| ConnectionRecheck::start(trust, chain));
+    let recheck = recheck.clone();
     let peer = socket.peer_addr().ok().map(|address| Peer(address.ip().to_canonical()));
     let presented = Arc::new(ClientCertificates::new(session.peer_certificates()));
     let is_http2 = session.alpn_protocol() == Some(b"h2");
@@ -143,7 +147,11 @@ async fn serve_http(
         if let Some(peer) = peer {
             request.extensions_mut().insert(peer);
         }
-        let open = counter.open();
+        let recheck = recheck.as_ref().map(ConnectionRecheck::begin_request);
+        if let Some(recheck) = &recheck {
+            request.extensions_mut().insert(recheck.clone());
+        }
+        let open = (counter.open(), recheck);
         async move {
             let response = state.serve_request(request.map(CallBody::Client), presented).await;
             Ok::<_, Infallible>(response.map(|body| body.keep_alive(open)))

@@ -153,12 +153,10 @@ impl ApiState {
         }
         let form = request_info::error_form(&head.headers, None);
         let status = match websocket::move_token(&mut head.headers) {
-            Ok(()) => {
-                match self.authenticator.user(presented, &head.headers, head.uri.path()).await {
-                    Ok(user) => return Ok(user),
-                    Err(_) => Status::unauthorized(),
-                }
-            }
+            Ok(()) => match self.identify(head, presented).await {
+                Ok(user) => return Ok(user),
+                Err(_) => Status::unauthorized(),
+            },
             Err(status) => status,
         };
         if let Some(log) = &self.audit

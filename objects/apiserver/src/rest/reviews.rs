@@ -2,7 +2,6 @@
 //!
 //! Invariant: the result of a review is the decision that the server enforces for real requests.
 
-use api_base::access::authz::Authorizers;
 use api_base::access::user::User;
 use api_base::status::Status;
 use http::StatusCode;
@@ -15,6 +14,7 @@ use super::body::{self, Media, RequestBody};
 use super::negotiate::ResponseForm;
 use super::resource_request::ResourceRequest;
 use super::response::{self, HttpResponse};
+use super::state::ApiState;
 use super::token_review;
 
 /// Returns whether a resource is an authentication or access review.
@@ -49,7 +49,7 @@ pub(super) async fn handle(
         let (user, namespace) = (&info.attributes.user, &request.target.namespace);
         let value = match resource.plural() {
             "tokenreviews" => token_review::evaluate(state, input.value).await?,
-            plural => evaluate(&state.authorizers, user, plural, namespace, input.value).await?,
+            plural => evaluate(state, user, plural, namespace, input.value).await?,
         };
         Ok(response::document(StatusCode::CREATED, form, &value))
     };
@@ -58,7 +58,7 @@ pub(super) async fn handle(
 
 /// Evaluates a review and returns the same object with its status filled in.
 async fn evaluate(
-    authorizers: &Authorizers,
+    state: &ApiState,
     user: &User,
     plural: &str,
     namespace: &str,
@@ -66,7 +66,7 @@ async fn evaluate(
 ) -> Result<Value, Status> {
     // Clients cache a denial, so it must not rest on rules that are not loaded.
     if plural != "selfsubjectreviews" {
-        authorizers.ready().await?;
+        state.authorizers.ready().await?;
     }
     review["status"] = match plural {
         "selfsubjectreviews" => {
@@ -80,16 +80,15 @@ async fn evaluate(
                 return Err(Status::bad_request("no namespace on request"));
             }
             review["spec"] = json!({});
-            access_reviews::rules(authorizers, user, &namespace)
+            access_reviews::rules(&state.authorizers, user, &namespace)
         }
         "selfsubjectaccessreviews" => {
-            access_reviews::evaluate(authorizers, ReviewSubject::Caller(user), &review).await?
+            access_reviews::evaluate(state, ReviewSubject::Caller(user), &review).await?
         }
         "localsubjectaccessreviews" => {
-            access_reviews::evaluate(authorizers, ReviewSubject::NamedIn(namespace), &review)
-                .await?
+            access_reviews::evaluate(state, ReviewSubject::NamedIn(namespace), &review).await?
         }
-        _ => access_reviews::evaluate(authorizers, ReviewSubject::Named, &review).await?,
+        _ => access_reviews::evaluate(state, ReviewSubject::Named, &review).await?,
     };
     Ok(review)
 }

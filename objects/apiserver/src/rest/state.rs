@@ -23,6 +23,7 @@ use crate::audit::AuditLog;
 pub(crate) struct ApiState {
     pub(crate) registry: Arc<Registry>,
     pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) trust: Option<Arc<super::ClientTrust>>,
     pub(crate) authorizers: Arc<Authorizers>,
     pub(crate) aggregator: Arc<Aggregator>,
     pub(crate) nodes: Arc<NodeCaller>,

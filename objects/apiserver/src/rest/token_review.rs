@@ -7,6 +7,7 @@ use api_base::status::Status;
 use schema::Value;
 use serde_json::json;
 
+use super::recheck::REVOKED;
 use super::state::ApiState;
 
 /// Evaluates a TokenReview and returns the same object with its status filled in.
@@ -18,6 +19,7 @@ pub(crate) async fn evaluate(state: &ApiState, mut review: Value) -> Result<Valu
     let audiences = review["spec"]["audiences"].as_array().into_iter().flatten();
     let audiences: Vec<String> = audiences.filter_map(Value::as_str).map(str::to_owned).collect();
     let status = match state.authenticator.token(token, &audiences).await {
+        Ok(owner) if state.is_revoked(&owner.user) => json!({"user": {}, "error": REVOKED}),
         Ok(owner) => json!({
             "authenticated": true,
             "user": owner.user.to_json(),

@@ -47,6 +47,9 @@ pub struct Options {
     pub other_stores: Vec<(Vec<String>, Arc<dyn Storage>)>,
     /// The archive from which the past is served, if any.
     pub past: Option<crate::past::PastSource>,
+    /// The revoked credentials. With this list, the server also rechecks its open connections, and
+    /// logs each use of a bootstrap token. No flag sets it; `engram cluster` does.
+    pub deny_list: Option<Arc<dyn crate::rest::DenyList>>,
     /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
     /// The OpenID providers whose tokens are accepted.
@@ -142,6 +145,7 @@ impl Options {
             store_tls: EtcdTls::default(),
             other_stores: Vec::new(),
             past: None,
+            deny_list: None,
             token_file: None,
             authentication: None,
             token_webhook: None,

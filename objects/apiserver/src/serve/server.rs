@@ -146,6 +146,7 @@ pub fn serve_connections(
         nodes: nodes.into(),
         certificates: certificates.into(),
         authenticator: authenticator.into(),
+        trust: options.deny_list.map(|it| rest::ClientTrust::new(it, &identity.client_cas, issuer)),
         authorizers: Arc::clone(&authorization.authorizers),
         health: health.clone(),
         metrics: ApiMetrics::new().into(),
@@ -164,8 +165,7 @@ pub fn serve_connections(
         bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
     let controllers = background::run_controllers(Arc::clone(&state), steps.clone());
     let cas = identity.client_cas.clone();
-    let tls = move || tls.config(cas.current());
-    let serving = rest::serve(incoming, Arc::new(tls), state);
+    let serving = rest::serve(incoming, Arc::new(move || tls.config(cas.current())), state);
     let renewing = identity.keep_renewed(issuance);
     let beside = Box::pin(join5(controllers, following, store, compacting, renewing));
     let serving = tokio::spawn(run_beside(join(serving, maintaining), beside));

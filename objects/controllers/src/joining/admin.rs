@@ -26,6 +26,10 @@ use crate::network::ip_range::IpRange;
 
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The binding with which the controllers approve every renewal, even that of a deleted Node.
+const RENEWAL_BINDING: &str = "engram:node-renewal";
+/// The binding with which the servers of `engram cluster` call kubelets.
+const KUBELET_CLIENT_BINDING: &str = "engram:kubelet-client";
 /// The keys of `rbac.json`. Order: each role comes before its binding.
 const RBAC_COLLECTIONS: [&str; 4] = [
     "clusterroles",
@@ -54,6 +58,11 @@ pub(super) struct ApproverSettings {
 }
 
 impl ApproverSettings {
+    /// Returns whether the approvers run on every server, so that renewals can depend on them.
+    pub(super) fn decides_renewals(&self) -> bool {
+        self.source.is_some()
+    }
+
     pub(super) async fn read_control_plane(&self) -> Result<ControlPlaneState, JoinError> {
         let mut state = match &self.source {
             Some(source) => source().await?,
@@ -86,11 +95,32 @@ impl ClusterAdmin {
 
     /// Creates the RBAC objects for nodes and the `cluster-info` ConfigMap, if they are missing.
     pub async fn prepare(&self) -> Result<(), JoinError> {
+        self.create_objects_except(KUBELET_CLIENT_BINDING).await
+    }
+
+    /// Does the same as [`Self::prepare`], for a control plane whose servers approve renewals.
+    pub async fn prepare_for_servers(&self) -> Result<(), JoinError> {
+        self.create_objects_except(RENEWAL_BINDING).await
+    }
+
+    /// Restores the servers' binding for kubelets, and deletes the binding for renewals, which
+    /// 0.3.0 and an administrator's node create. Only a server that approves renewals may do this.
+    pub(super) async fn reconcile_bindings(&self) -> Result<(), JoinError> {
+        let path = |name| format!("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/{name}");
+        if !self.api.exists(&path(KUBELET_CLIENT_BINDING)).await? {
+            self.prepare_for_servers().await?;
+        }
+        self.api.delete(&path(RENEWAL_BINDING)).await
+    }
+
+    async fn create_objects_except(&self, skipped: &str) -> Result<(), JoinError> {
         let rbac: Value = include_str!("rbac.json").parse().expect("the file is JSON");
         for collection in RBAC_COLLECTIONS {
             let path = format!("/apis/rbac.authorization.k8s.io/v1/{collection}");
             for object in rbac[collection].as_array().expect("the file has this list") {
-                self.api.create(&path, object).await?;
+                if object["metadata"]["name"] != skipped {
+                    self.api.create(&path, object).await?;
+                }
             }
         }
         self.revoke_any_name().await?;

@@ -210,6 +210,23 @@ impl ClusterApi {
         }
     }
 
+    /// Deletes the object at this path, if it exists.
+    pub async fn delete(&self, path: &str) -> Result<(), JoinError> {
+        if !self.exists(path).await? {
+            return Ok(());
+        }
+        // An admission webhook can reject the request with any code, including 404.
+        let Err(error) = self.call(Method::DELETE, path, &Value::Null).await else { return Ok(()) };
+        if self.exists(path).await? { Err(error) } else { Ok(()) }
+    }
+
+    pub(super) async fn exists(&self, path: &str) -> Result<bool, JoinError> {
+        match self.get(path).await {
+            Err(JoinError::Rejected(404, _)) => Ok(false),
+            found => found.map(|_| true),
+        }
+    }
+
     pub(super) async fn replace(&self, path: &str, object: &Value) -> Result<(), JoinError> {
         self.call(Method::PUT, path, object).await.map(drop)
     }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde_json::json;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::admin::{ClusterAdmin, OwnNode};
@@ -18,6 +19,7 @@ use super::cluster_info::{
 };
 use crate::network::ip_range::IpRange;
 
+const BINDINGS_INTERVAL: Duration = Duration::from_secs(10);
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The current state of a control plane.
@@ -27,6 +29,8 @@ pub struct ControlPlaneState {
     pub servers: Vec<ListedServer>,
     /// The further names and addresses in the certificate of any server.
     pub other_names: Vec<String>,
+    /// The names of the workers that get no certificate.
+    pub revoked_workers: Vec<String>,
     /// The trusted CAs as PEM, signer first.
     pub ca_bundle: String,
     /// A number that increases whenever `ca_bundle` changes.
@@ -49,10 +53,17 @@ pub async fn admit_nodes(
 ) {
     let attempt = async |approvers: CancellationToken| -> Result<(), JoinError> {
         let admin = ClusterAdmin::open(&kubeconfig).await?;
+        admin.prepare_for_servers().await?;
         admin.publish_pod_ranges(&pod_ranges).await?;
-        admin.prepare().await?;
         admin.start_approvers(own_node.clone(), Some(Arc::clone(&source)), approvers);
+        let mut reconcile_at = Instant::now();
         loop {
+            if Instant::now() >= reconcile_at {
+                reconcile_at = Instant::now() + BINDINGS_INTERVAL;
+                if let Err(error) = admin.reconcile_bindings().await {
+                    tracing::info!(%error, "cannot check the role bindings of nodes");
+                }
+            }
             match publish(&admin, &source).await {
                 Ok(()) => {}
                 Err(deleted @ JoinError::Rejected(404, _)) => return Err(deleted),

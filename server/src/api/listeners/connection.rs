@@ -117,6 +117,15 @@ impl Connection {
         }
     }
 
+    /// Fails once the client's certificate has ended the connection. Output checks this too,
+    /// because HTTP/1 stops reading during a response if the client has sent its next request.
+    fn check_certificate(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        match self.recheck.as_mut().is_some_and(|recheck| recheck.has_ended(context)) {
+            true => Err(io::Error::other("the client certificate is no longer valid")),
+            false => Ok(()),
+        }
+    }
+
     /// Returns the estimate of the output that the client has not received yet.
     pub(super) fn output_backlog(&self) -> OutputBacklog {
         self.output.clone()
@@ -181,9 +190,7 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.recheck.as_mut().is_some_and(|recheck| recheck.has_ended(context)) {
-            return Poll::Ready(Err(io::Error::other("the client certificate is no longer valid")));
-        }
+        self.check_certificate(context)?;
         let before = buffer.filled().len();
         let read = either!(self, stream => Pin::new(stream).poll_read(context, buffer));
         if read.is_pending() && self.is_late(context) {
@@ -204,6 +211,7 @@ impl AsyncWrite for Connection {
         if self.should_yield(context) {
             return Poll::Pending;
         }
+        self.check_certificate(context)?;
         let written = either!(self, stream => Pin::new(stream).poll_write(context, bytes));
         self.record_sent(written)
     }
@@ -216,6 +224,7 @@ impl AsyncWrite for Connection {
         if self.should_yield(context) {
             return Poll::Pending;
         }
+        self.check_certificate(context)?;
         let written = either!(self, stream => Pin::new(stream).poll_write_vectored(context, bytes));
         self.record_sent(written)
     }
@@ -228,6 +237,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.check_certificate(context)?;
         either!(self, stream => Pin::new(stream).poll_flush(context))
     }
 

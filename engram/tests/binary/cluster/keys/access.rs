@@ -47,7 +47,8 @@ async fn store_credentials_reach_only_their_prefix_until_they_are_revoked() {
     server.fails("credentials other --revoke", "other has no credentials").await;
     server.ok("credentials shop --revoke").await;
     server.ok("credentials shop --prefix=/shop/ --out=again").await;
-    check_denied(&server, "shop/env", "get /shop/a").await;
+    let response = OpenConnection::open(&server, 1, "shop/client.pem").await.get("/version").await;
+    assert!(response.contains("CertificateRevoked"), "{response}");
     assert_eq!(etcdctl(&server, "again/env", "put /shop/a 2").await, "OK\n");
 }
 

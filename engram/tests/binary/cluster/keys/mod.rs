@@ -2,6 +2,7 @@
 
 mod access;
 mod renewal;
+mod revocation;
 mod rotation;
 
 use std::cell::Cell;
@@ -120,10 +121,15 @@ impl OpenConnection {
 
     /// Sends a request, and returns the status line of the response or the connection's error.
     async fn get(&mut self, path: &str) -> String {
+        self.send(&format!("GET {path}"), "\r\n").await
+    }
+
+    /// Does the same as [`Self::get`], given the method with the path, and the rest of the request.
+    async fn send(&mut self, line: &str, rest: &str) -> String {
         // After a failed write, the read reports the server's alert.
         drop(
             self.0
-                .write_all(format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n").as_bytes())
+                .write_all(format!("{line} HTTP/1.1\r\nHost: localhost\r\n{rest}").as_bytes())
                 .await,
         );
         let mut lines = BufReader::new(&mut self.0).lines();
