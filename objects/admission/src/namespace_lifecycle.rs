@@ -58,8 +58,7 @@ async fn require_active_namespace(
 ) -> Result<(), Status> {
     let namespace = &request.target.namespace;
     let parent = |uid: &str, revision| ParentObject::new(NAMESPACES, namespace, uid, revision);
-    let cached = cluster.peek(NAMESPACES, "", namespace).filter(|it| it.read_error().is_none());
-    let active = if let Some(found) = cached {
+    let active = if let Some(found) = cluster.peek(NAMESPACES, "", namespace) {
         (found.field(PHASE) != Some("Terminating")).then(|| parent(found.uid(), found.revision()))
     } else {
         let found = cluster.get(NAMESPACES, "", namespace).await?;
