@@ -136,6 +136,7 @@ async fn refund_after_a_recount_does_not_erase_the_charge_of_another_object() {
     let recount = async {
         let status = json!({"status": {"used": {"configmaps": "1"}}});
         other.merge("resourcequotas q status", status).await.expect("recounted");
+        api.sync(QUOTAS).await;
     };
     let again = storage.interrupt("/configmaps/", api.create("configmaps", named("a")), recount);
     assert_eq!(code_and_message(again.await).0, 409);

@@ -13,13 +13,19 @@ fn tab(name: &str) -> Value {
     json!({"metadata": {"name": name}})
 }
 
-/// Installs a definition and one object. With two versions, writes pass the converting storage.
+/// Returns a definition that stores `v2`, so that requests for `v1` pass the converting storage.
+fn with_two_versions(plural: &str, kind: &str) -> Value {
+    let mut definition = definition(plural, kind);
+    let mut first = definition["spec"]["versions"][0].take();
+    first["storage"] = false.into();
+    let second = json!({"name": "v2", "served": true, "storage": true, "schema": first["schema"]});
+    definition["spec"]["versions"] = json!([first, second]);
+    definition
+}
+
+/// Installs a definition and one object.
 async fn install(server: &Server) {
-    let mut tabs = definition("tabs", "Tab");
-    let first = tabs["spec"]["versions"][0].take();
-    let second = json!({"name": "v2", "served": true, "storage": false, "schema": first["schema"]});
-    tabs["spec"]["versions"] = json!([first, second]);
-    server.create(DEFINITIONS, tabs).await.expect("valid");
+    server.create(DEFINITIONS, with_two_versions("tabs", "Tab")).await.expect("valid");
     server.wait_for(NAME, is_established).await;
     server.create(TABS, tab("a")).await.expect("valid");
 }
@@ -77,13 +83,16 @@ async fn cleanup_leaves_built_in_objects_under_the_same_keys() {
     let (_storage, server) = start_with_default_namespace().await;
     install(&server).await;
     let name = "customresourcedefinitions.apiextensions.k8s.io";
-    let mut overlapping = definition("customresourcedefinitions", "CustomResourceDefinition");
+    let mut overlapping =
+        with_two_versions("customresourcedefinitions", "CustomResourceDefinition");
     let approval = json!({"api-approved.kubernetes.io": "unapproved"});
     overlapping["metadata"] = json!({"name": name, "annotations": approval});
     overlapping["spec"]["group"] = "apiextensions.k8s.io".into();
+    overlapping["spec"]["scope"] = "Cluster".into();
     server.create(DEFINITIONS, overlapping).await.expect("valid");
     server.wait_for(name, is_established).await;
     server.delete(&format!("{DEFINITIONS} {name}")).await.expect("marked");
     server.wait_for(name, |it| it.is_none()).await;
-    server.get(&format!("{TABS} a")).await.expect("the other definition is untouched");
+    let other = server.get(&format!("{DEFINITIONS} {NAME}")).await.expect("it is untouched");
+    assert!(!object::is_deleting(&other));
 }
