@@ -63,6 +63,14 @@ impl<'a> SystemObjects<'a> {
         serde_json::from_slice(&self.cache().peek(namespace, name)?.json()).ok()
     }
 
+    /// Returns an object from the cache, or from the store if the cache is not filled.
+    pub async fn get(&self, namespace: Option<&str>, name: &str) -> Result<Option<Value>, Status> {
+        let found = self.cache().get(namespace, name, Some("0")).await;
+        let found =
+            found.map_err(|error| crate::errors::from_cache_error(&self.resource, "get", error))?;
+        found.map(|it| serde_json::from_slice(&it.json()).map_err(Status::internal)).transpose()
+    }
+
     /// Performs all writes concurrently. Returns whether all of them succeeded.
     pub async fn write_all(&self, writes: Vec<SystemWrite>) -> bool {
         let results = futures::future::join_all(writes.into_iter().map(|it| self.write(it))).await;

@@ -43,8 +43,12 @@ impl<T: DeserializeOwned> Mirror<T> {
             let objects = known.get_or_insert_default();
             match change {
                 FollowEvent::All(all) => *objects = all.iter().filter_map(parse).collect(),
-                FollowEvent::Put(object) => objects.extend(parse(&object)),
-                FollowEvent::Gone(object) => drop(objects.remove(object.relative_key())),
+                FollowEvent::Put(object) if !object.is_placeholder() => {
+                    objects.extend(parse(&object))
+                }
+                FollowEvent::Put(object) | FollowEvent::Gone(object) => {
+                    drop(objects.remove(object.relative_key()))
+                }
                 FollowEvent::Stale => *known = None,
             }
             changed.notify_one();

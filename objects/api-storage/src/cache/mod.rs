@@ -154,8 +154,12 @@ impl Cache {
     /// Returns the currently cached objects of a namespace, sorted by name. This is cheap enough
     /// for every write, because an empty cache returns immediately.
     ///
-    /// *Errors*: [`CacheError::NotReady`] if the cache is not filled within three seconds.
+    /// *Errors*: the cache is not filled, and the store cannot be read.
     pub async fn in_namespace(&self, namespace: &str) -> Result<Vec<Arc<Object>>, CacheError> {
+        if !self.is_ready() {
+            let query = ListQuery { namespace: Some(namespace.to_owned()), ..ListQuery::default() };
+            return Ok(Box::pin(self.list(query)).await?.items);
+        }
         let mut objects = self.entries_in_namespace(namespace).await?;
         objects.retain(|it| !it.is_placeholder());
         Ok(objects)

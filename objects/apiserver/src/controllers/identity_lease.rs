@@ -31,7 +31,9 @@ pub(crate) async fn run_controller(registry: &Registry, host_name: &str) {
     let holder = format!("{name}_{}", registry.seams().uid());
     let renew = async {
         loop {
-            let (mut lease, write): (_, fn(_) -> _) = match leases.cached(Some(NAMESPACE), &name) {
+            // After a failed read, the creation of an existing lease fails without harm.
+            let found = leases.get(Some(NAMESPACE), &name).await.ok().flatten();
+            let (mut lease, write): (_, fn(_) -> _) = match found {
                 Some(lease) => (lease, SystemWrite::Update),
                 None => (
                     json!({"metadata": {"name": name, "namespace": NAMESPACE}}),

@@ -71,13 +71,8 @@ impl NodeAuthorizer {
             let cache = registry.cache(resource.as_ref()?);
             let mut is_filled = false;
             let take = move |followed| {
-                let is_stale = matches!(followed, FollowEvent::Stale);
-                // Order: a request that misses its relation must wait, and not be forbidden.
-                if is_stale && std::mem::take(&mut is_filled) {
-                    nodes.filled.send_modify(|count| *count -= 1);
-                }
                 nodes.take(plural, followed);
-                if !is_stale && !std::mem::replace(&mut is_filled, true) {
+                if !std::mem::replace(&mut is_filled, true) {
                     nodes.filled.send_modify(|count| *count += 1);
                 }
             };
@@ -103,6 +98,7 @@ impl NodeAuthorizer {
                 self.relations.write().put(key(&object), edges);
             }
             FollowEvent::Gone(object) => self.relations.write().remove(&key(&object)),
+            // The authorizer stays synced, because the requests of all users wait for that.
             FollowEvent::Stale => self.relations.write().clear(resource),
         }
     }

@@ -27,7 +27,7 @@ pub(super) async fn publish(
     let Some(objects) = SystemObjects::for_resource(registry, "", "configmaps") else {
         return Ok(());
     };
-    let old = objects.cached(Some(NAMESPACE), NAME);
+    let old = objects.get(Some(NAMESPACE), NAME).await?;
     let empty = || json!({"metadata": {"name": NAME, "namespace": NAMESPACE}});
     let mut new = old.clone().unwrap_or_else(empty);
     let data = &mut new["data"];
