@@ -237,7 +237,13 @@ async fn an_unreadable_pod_is_logged_is_not_replaced_and_does_not_stop_other_rep
 #[ignore = "needs kubectl"]
 async fn controller_that_has_used_up_its_rate_delays_neither_the_lease_nor_other_controllers() {
     let cluster = Proxied::start().await;
-    let flags = ["--controllers=replicaset,job", "--kube-api-qps=0.001", "--kube-api-burst=3"];
+    let flags = [
+        "--controllers=replicaset,job",
+        "--kube-api-qps=0.001",
+        "--kube-api-burst=3",
+        "--leader-elect-lease-duration=120s",
+        "--leader-elect-retry-period=2s",
+    ];
     let _controllers = cluster.start_controllers(&flags).await;
     let mut set = workload("ReplicaSet", "web");
     set["spec"]["replicas"] = json!(20);
@@ -256,7 +262,9 @@ async fn controller_that_has_used_up_its_rate_delays_neither_the_lease_nor_other
 async fn replica_set_whose_pods_keep_failing_is_slowed_down() {
     let cluster = Proxied::start().await;
     cluster.set_rule(|_, _| Some(ProxyFault::Rewrite(r#""Pending""#, r#""Failed""#)));
-    let _controllers = cluster.start_controllers(&["--controllers=replicaset"]).await;
+    let _controllers = cluster
+        .start_controllers(&["--controllers=replicaset", "--leader-elect-lease-duration=120s"])
+        .await;
     let began = std::time::Instant::now();
     cluster.create(&workload("ReplicaSet", "web")).await;
     wait_until("replacements", async || cluster.count_pods("web").await >= 28).await;

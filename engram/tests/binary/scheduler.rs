@@ -63,7 +63,7 @@ async fn the_scheduler_calls_extenders_preempts_and_reserves_under_its_own_accou
     ];
     let child = command(engram(), &args).spawn().expect("it starts");
     let _controllers = Process::once_logged(child, port, "leading").await;
-    kubectl.until("get serviceaccounts", "default").await;
+    kubectl.until("get serviceaccounts -o name", "default").await;
     apply(&kubectl, OBJECTS).await;
     // Once all three nodes are rejected for lack of CPU, the scheduler is known to see them as
     // ready.
