@@ -1,14 +1,18 @@
 //! Checks that nodes follow a rotation of the CAs, and passes the CAs to extension API servers.
 //! Also lists and removes the access of workers.
 
-use anyhow::{Result, ensure};
-use controllers::joining::{CA_BUNDLE_ANNOTATION, ClusterAdmin, ClusterApi, bundle_digest};
+use anyhow::{Result, bail, ensure};
+use controllers::joining::{
+    CA_BUNDLE_ANNOTATION, ClusterAdmin, ClusterApi, JoinError, bundle_digest,
+};
 use hyper::{Request, header};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::ca::CaName;
+use super::deny_list;
 use super::keyring::Keyring;
+use super::revocation::HolderKind;
 use crate::cluster::folder::LocalServer;
 
 const JOIN_TOKENS: &str =
@@ -46,9 +50,12 @@ pub(super) async fn publish_extension_cas(local: &LocalServer, keyring: &Keyring
         "client-ca-file": keyring.ca_bundle(CaName::Kubernetes),
         "requestheader-client-ca-file": keyring.ca_bundle(CaName::FrontProxy),
     }});
-    let request =
-        Request::patch(EXTENSION_CAS).header(header::CONTENT_TYPE, "application/merge-patch+json");
-    connect(local).await?.0.request_text(request.body(patch.to_string().into_bytes())?).await?;
+    merge_patch(&connect(local).await?, EXTENSION_CAS, &patch).await
+}
+
+async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> {
+    let request = Request::patch(path).header(header::CONTENT_TYPE, "application/merge-patch+json");
+    api.0.request_text(request.body(patch.to_string().into_bytes())?).await?;
     Ok(())
 }
 
@@ -78,10 +85,18 @@ pub(super) async fn list_join_tokens(
 /// Deletes a worker's Node, and the tokens with which it could join under another name.
 pub(super) async fn remove_worker(local: &LocalServer, name: &str) -> Result<()> {
     delete_join_tokens(local).await?;
-    Ok(connect(local).await?.delete(&format!("/api/v1/nodes/{name}")).await?)
+    let (api, path) = (connect(local).await?, format!("/api/v1/nodes/{name}"));
+    // Order: a worker can add finalizers to its Node, but nobody can once the deletion has begun.
+    api.delete(&path).await?;
+    let cleared = merge_patch(&api, &path, &json!({"metadata": {"finalizers": null}})).await;
+    if let Err(JoinError::Rejected(404, _)) = api.get(&path).await {
+        return Ok(());
+    }
+    cleared?;
+    bail!("the Node {name} may still exist")
 }
 
-/// Returns the names of the nodes that match.
+/// Returns the names of the nodes that match, except for revoked workers.
 async fn find_nodes(local: &LocalServer, matches: impl Fn(&Value) -> bool) -> Result<Vec<String>> {
     let (api, mut names, mut token) = (connect(local).await?, Vec::new(), String::new());
     loop {
@@ -90,6 +105,8 @@ async fn find_nodes(local: &LocalServer, matches: impl Fn(&Value) -> bool) -> Re
         names.extend(nodes.filter_map(|node| node["metadata"]["name"].as_str().map(str::to_owned)));
         token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
         if token.is_empty() {
+            let revoked = deny_list::read(local, &local.store().await?).await?;
+            names.retain(|name| revoked.find(HolderKind::Worker, name).is_none());
             return Ok(names);
         }
     }

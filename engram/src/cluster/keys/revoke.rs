@@ -120,6 +120,7 @@ impl RevokeCommand {
                 "Reject the tokens of its pods, and let no machine join with its name.",
                 "Delete all join tokens for workers, because the machine may have one.",
                 "Delete its Node, and with it its pods. Their containers are not stopped.",
+                "Remove the Node's finalizers, without waiting for their controllers.",
             ],
         };
         steps.extend(more.iter().map(|step| (*step).to_owned()));

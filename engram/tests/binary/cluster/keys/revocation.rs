@@ -96,7 +96,7 @@ async fn create_joiner(server: &TestServer) -> Value {
 
 /// Creates the Node `w`, whose kubelet has this port, and its pod `p`.
 async fn create_node(admin: &ClusterAdmin, port: u16) {
-    let node = json!({"metadata": {"name": "w"}, "status": {
+    let node = json!({"metadata": {"name": "w", "finalizers": ["example.com/kept"]}, "status": {
         "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
         "daemonEndpoints": {"kubeletEndpoint": {"Port": port}},
     }});
@@ -273,6 +273,9 @@ async fn watches_end_when_their_ca_or_their_token_key_is_retired() {
         open_stream(&server, "cluster/pki/admin.pem", WATCH, "").await,
         open_stream(&server, "cluster/pki/front-proxy-client.pem", WATCH, proxy).await,
     ];
+    // The Node of a revoked worker does not block the rotation.
+    server.ok("revoke worker w --unlisted --yes").await;
+    create_node(&open_admin(&server).await, start_kubelet(&server).await).await;
     server.ok("rotate ca --yes").await;
     assert_ended(by_certificate).await;
     let by_token = open_stream(&server, NO_USER, WATCH, &create_token(&server, "").await).await;
