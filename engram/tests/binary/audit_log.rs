@@ -69,6 +69,24 @@ async fn audit_log_records_users_and_actions_but_not_secret_data() {
 }
 
 #[tokio::test]
+async fn nested_branch_that_does_not_run_hides_no_write() {
+    let shell = Shell::new();
+    let member = shell.member(&[free_ports()], 0, "--audit-log-path=audit").await;
+    let wrap = |operation| pb::RequestOp { request: Some(operation) };
+    let delete = pb::DeleteRangeRequest { key: vec![1; 1024].into(), ..Default::default() };
+    let failure = vec![wrap(Operation::RequestDeleteRange(delete)); 100];
+    let nested = pb::TxnRequest { failure, ..Default::default() };
+    let put = pb::PutRequest { key: "/applied".into(), ..Default::default() };
+    let success = vec![wrap(Operation::RequestTxn(nested)), wrap(Operation::RequestPut(put))];
+    member.kv().await.txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
+    let read_log = || std::fs::read_to_string(shell.path("audit")).expect("a log");
+    wait_until("the line", async || read_log().ends_with('\n')).await;
+    let txn: Value = serde_json::from_str(&read_log()).unwrap();
+    assert_eq!(txn["success"][1]["key"], "/applied");
+    assert!(txn["omitted_writes"].is_u64() && txn["revision"].is_u64());
+}
+
+#[tokio::test]
 async fn store_logs_one_short_line_for_each_denied_change_and_none_for_a_read() {
     let (shell, port) = (Shell::new(), free_ports());
     let member = shell.member(&[port], 0, "--audit-log-path=audit --bcrypt-cost=4").await;

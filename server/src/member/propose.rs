@@ -43,8 +43,13 @@ impl Member {
     ) -> Result<CommandReply, ServeError> {
         caller.update_record(|record| record.set_command(&request));
         let mut entry = self.audit.begin(caller, || actions::command(&request));
+        let mut cut_txn = None;
+        entry.update(|line| cut_txn = actions::copy_if_cut(line, &request));
         let result = self.check_and_propose(caller, request, &mut entry).await;
         if let Ok(CommandReply { response, revision }) = &result {
+            if let (Some(request), Response::Txn(response)) = (&cut_txn, response) {
+                entry.update(|line| actions::extend_applied(line, request, response));
+            }
             entry.set("revision", revision.0);
             match response {
                 Response::Txn(txn) => entry.set("succeeded", txn.succeeded),

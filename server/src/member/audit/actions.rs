@@ -10,6 +10,8 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
 use proto::log::command::Request;
 use proto::peer::ask_leader_request::Request as LeaderRequest;
+use proto::spliced::response_op::Response as Outcome;
+use proto::spliced::{ResponseOp, TxnResponse};
 use serde_json::{Value, json};
 
 use crate::member::auth::AuthChange;
@@ -26,7 +28,9 @@ pub(crate) fn command(request: &Request) -> Value {
     match request {
         Request::Put(request) => put(request),
         Request::DeleteRange(request) => delete(request),
-        Request::Txn(request) => TxnDescription::describe(request, UNAUTHORIZED_BRANCH_BYTES_MAX),
+        Request::Txn(request) => {
+            TxnDescription::describe(request, None, UNAUTHORIZED_BRANCH_BYTES_MAX)
+        }
         Request::Compaction(it) => json!({"up_to": it.revision}),
         Request::LeaseGrant(it) => {
             json!({"action": "lease-grant", "lease": format!("{:x}", it.id)})
@@ -51,7 +55,20 @@ pub(crate) fn extend_authorized(line: &mut Value, request: &Request) {
     if let Request::Txn(request) = request
         && line.get("omitted_writes").is_some()
     {
-        *line = TxnDescription::describe(request, BRANCH_BYTES_MAX);
+        *line = TxnDescription::describe(request, None, BRANCH_BYTES_MAX);
+    }
+}
+
+/// Copies a transaction whose description was cut, for [`extend_applied`].
+pub(crate) fn copy_if_cut(line: &Value, request: &Request) -> Option<TxnRequest> {
+    let Request::Txn(request) = request else { return None };
+    line.get("omitted_writes").map(|_| TxnRequest::clone(request))
+}
+
+/// Describes a transaction that is still cut again, once it is known which of its branches ran.
+pub(crate) fn extend_applied(line: &mut Value, request: &TxnRequest, response: &TxnResponse) {
+    if line.get("omitted_writes").is_some() {
+        *line = TxnDescription::describe(request, Some(response), BRANCH_BYTES_MAX);
     }
 }
 
@@ -94,53 +111,76 @@ fn delete(request: &DeleteRangeRequest) -> Value {
     json!({"action": "delete", "key": text(&request.key), "range_end": text(&request.range_end)})
 }
 
-/// The remaining budget for the writes of a transaction, and the number of writes beyond it.
-#[derive(Default)]
+/// The remaining budgets for the writes of a transaction, and the number of writes beyond them.
 struct TxnDescription {
-    bytes_left: usize,
+    /// The budget of the branches that did not run, and that of the branches that ran.
+    bytes_left: [usize; 2],
     omitted: usize,
 }
 
 impl TxnDescription {
-    fn describe(request: &TxnRequest, branch_bytes_max: usize) -> Value {
-        let mut description = Self::default();
-        // Each branch has its own budget, so the branch that does not run cannot hide the other.
-        let mut line = txn(request, |branch| {
-            description.bytes_left = branch_bytes_max;
-            description.list_branch(branch)
-        });
+    fn describe(request: &TxnRequest, response: Option<&TxnResponse>, bytes_max: usize) -> Value {
+        let mut description = Self { bytes_left: [bytes_max; 2], omitted: 0 };
+        // An empty response gives each of the two outermost branches its own budget.
+        let mut line =
+            description.list_txn(request, response.or(Some(&TxnResponse::default())), true);
         if description.omitted > 0 {
             line["omitted_writes"] = description.omitted.into();
         }
         line
     }
 
-    fn list_branch(&mut self, branch: &[RequestOp]) -> Value {
-        self.bytes_left = self.bytes_left.saturating_sub(r#"{"action":"txn","success":[]}"#.len());
-        branch.iter().filter_map(|it| self.list_operation(it)).collect()
+    fn list_txn(
+        &mut self,
+        request: &TxnRequest,
+        response: Option<&TxnResponse>,
+        has_run: bool,
+    ) -> Value {
+        self.spend(has_run, r#"{"action":"txn","success":[],"failure":[]},"#.len());
+        let mut line = json!({"action": "txn"});
+        for (name, branch, is_success) in
+            [("success", &request.success, true), ("failure", &request.failure, false)]
+        {
+            let has_run = response.map_or(has_run, |it| it.succeeded == is_success);
+            let mut responses =
+                response.filter(|_| has_run).into_iter().flat_map(|it| &it.responses);
+            line[name] = branch
+                .iter()
+                .filter_map(|it| self.list_operation(it, responses.next(), has_run))
+                .collect();
+        }
+        line
     }
 
-    fn list_operation(&mut self, operation: &RequestOp) -> Option<Value> {
-        if self.bytes_left == 0 {
+    fn list_operation(
+        &mut self,
+        operation: &RequestOp,
+        response: Option<&ResponseOp>,
+        has_run: bool,
+    ) -> Option<Value> {
+        if self.bytes_left[usize::from(has_run)] == 0 {
             self.omitted += count_writes(operation);
             return None;
         }
         let write = match operation.request.as_ref()? {
             Operation::RequestRange(_) => return None,
-            Operation::RequestTxn(request) => return Some(txn(request, |it| self.list_branch(it))),
+            Operation::RequestTxn(request) => {
+                return Some(match response.and_then(|it| it.response.as_ref()) {
+                    Some(Outcome::ResponseTxn(it)) => self.list_txn(request, Some(it), has_run),
+                    _ => self.list_txn(request, None, has_run),
+                });
+            }
             Operation::RequestPut(request) => put(request),
             Operation::RequestDeleteRange(request) => delete(request),
         };
-        self.bytes_left = self.bytes_left.saturating_sub(write.to_string().len());
+        self.spend(has_run, write.to_string().len());
         Some(write)
     }
-}
 
-fn txn(request: &TxnRequest, mut list_branch: impl FnMut(&[RequestOp]) -> Value) -> Value {
-    let mut line = json!({"action": "txn"});
-    line["success"] = list_branch(&request.success);
-    line["failure"] = list_branch(&request.failure);
-    line
+    fn spend(&mut self, has_run: bool, bytes: usize) {
+        let left = &mut self.bytes_left[usize::from(has_run)];
+        *left = left.saturating_sub(bytes);
+    }
 }
 
 fn count_writes(operation: &RequestOp) -> usize {
