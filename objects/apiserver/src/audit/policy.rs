@@ -83,6 +83,8 @@ pub enum AuditPolicyError {
     #[error("failed decoding: unknown field \"{0}\"")]
     UnknownField(String),
     #[error("failed decoding: {0}")]
+    RepeatedField(String),
+    #[error("failed decoding: {0}")]
     FieldType(serde_json::Error),
     #[error("{}", .0.aggregate().unwrap_or_default())]
     Invalid(FieldErrors),
@@ -151,6 +153,9 @@ impl AuditPolicy {
         if let Some(unknown) = find_unknown_field(&value) {
             return Err(AuditPolicyError::UnknownField(unknown));
         }
+        if let Some(repeated) = find_repeated_field(text) {
+            return Err(AuditPolicyError::RepeatedField(repeated));
+        }
         let file = PolicyFile::deserialize(value).map_err(AuditPolicyError::FieldType)?;
         let mut errors = FieldErrors::new();
         let omitted = parse_stages(&file.omit_stages, &FieldPath::new("omitStages"), &mut errors);
@@ -180,6 +185,13 @@ impl AuditPolicy {
         let found = self.rules.iter().find(|(rule, _)| rule.matches(subject));
         found.map(|(_, scope)| scope).filter(|scope| scope.level != AuditLevel::None)
     }
+}
+
+/// Describes the first repeated key in a policy. Merge keys are read as ordinary keys here, because
+/// a rule may override a field that it has merged from another.
+fn find_repeated_field(text: &str) -> Option<String> {
+    let document = decode::yaml(text.replace("<<", "merge").as_bytes(), Limits::default());
+    document.ok()?.duplicates.into_iter().next()
 }
 
 /// Returns the path of the first unknown field in a policy.
@@ -351,6 +363,7 @@ mod tests {
             ("userGroups: ['system:unauthenticated']", of(pod), true),
             ("userGroups: [dev]", of(pod), false),
             ("verbs: [get, list]", of(pod), true),
+            ("<<: {verbs: [watch]}, verbs: [get]", of(pod), true),
             ("verbs: [watch]", of(pod), false),
             ("namespaces: [a]", of(pod), true),
             ("namespaces: ['']", of(pod), false),
@@ -408,6 +421,10 @@ mod tests {
                 "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: None, \
                  nonResourceURLs: [x]}]",
                 "must begin with a '/'",
+            ),
+            (
+                "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: []\nrules: [{level: None}]",
+                "line 4: key \"rules\" already set",
             ),
             ("{", "failed decoding"),
         ];
