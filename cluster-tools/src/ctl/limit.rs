@@ -122,7 +122,8 @@ async fn resolve_user(global: &Global, change: &mut Change) -> Result<(), ToolEr
     match users.collect::<Vec<_>>().as_slice() {
         [] if is_new => eprintln!(
             "warning: no user is named {name:?}, so this applies only to a certificate with \
-             exactly that common name"
+             exactly that common name; for an application of `engram cluster`, use the full name \
+             (NAME@SUFFIX) that `engram cluster access` shows"
         ),
         [] => {}
         [user] => {

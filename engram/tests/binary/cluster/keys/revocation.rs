@@ -374,7 +374,9 @@ async fn block_finds_the_user_of_an_application() {
     server.ok("credentials shop --prefix=/shop/").await;
     let shop = locate(&server, "shop/client.pem");
     let put = async || server.ctl_as(&shop, "put /shop/a 1").await;
-    assert!(server.ctl("limit block user shoe").await.contains("no user is named"));
+    server.ok("credentials monitor --metrics-only").await;
+    assert!(server.ctl("limit block user monitor").await.contains("`engram cluster access`"));
+    assert!(server.ok("access").await.contains(" as monitor@"));
     server.ctl("limit block user shop").await;
     wait_until("the block", async || put().await.1.contains("blocked")).await;
     server.ctl("limit remove user shop").await;
