@@ -26,6 +26,7 @@ pub(crate) const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(20);
 const BACKDATE_S: i64 = 5 * 60;
 const MASTERS: &str = "system:masters";
 pub(super) const ADMIN_USER: &str = "engram-admin";
+pub(super) const CONTROLLERS_USER: &str = "system:kube-controller-manager";
 /// The user as which the API server calls kubelets. `controllers::joining` binds its role.
 pub(super) const KUBELET_CLIENT_USER: &str = "kube-apiserver-kubelet-client";
 const SERVICE_NAMES: [&str; 4] = [
@@ -120,8 +121,7 @@ impl PkiWriter<'_> {
         let proxy = "front-proxy-client";
         self.write_client(paths::KUBELET_CLIENT, ca, KUBELET_CLIENT_USER, None)?;
         self.write_client(paths::FRONT_PROXY_CLIENT, CaName::FrontProxy, proxy, None)?;
-        let manager = "system:kube-controller-manager";
-        let controllers = self.write_client(paths::CONTROLLERS, ca, manager, None)?;
+        let controllers = self.write_client(paths::CONTROLLERS, ca, CONTROLLERS_USER, None)?;
         let admin = self.write_client(paths::ADMIN, ca, ADMIN_USER, Some(MASTERS))?;
 
         let url = format!("https://{}", SocketAddr::new(self.names.address, self.names.api_port));

@@ -13,7 +13,7 @@ use hyper::Uri;
 
 use super::ca::{CLIENT_AUTH, CaName};
 use super::deny_list;
-use super::issue::{ADMIN_USER, KUBELET_CLIENT_USER};
+use super::issue::{ADMIN_USER, CONTROLLERS_USER, KUBELET_CLIENT_USER};
 use super::keyring::Keyring;
 use super::revocation::HolderKind;
 use super::store_clients::IssuedCertificate;
@@ -86,12 +86,16 @@ impl KubeconfigCommand {
     }
 }
 
-pub(super) fn parse_user(text: &str) -> Result<String> {
+fn parse_user(text: &str) -> Result<String> {
+    parse_revocable_user(&parse_subject(text)?)
+}
+
+pub(super) fn parse_revocable_user(text: &str) -> Result<String> {
     ensure!(
-        ![ADMIN_USER, KUBELET_CLIENT_USER].contains(&text),
+        ![ADMIN_USER, CONTROLLERS_USER, KUBELET_CLIENT_USER].contains(&text),
         "the servers use the name {text}, and only `engram cluster rotate ca` ends its certificates"
     );
-    parse_subject(text)
+    super::parse_plain_text(text)
 }
 
 fn parse_subject(text: &str) -> Result<String> {

@@ -3,10 +3,10 @@
 //! Order: the servers' deny-lists → the holder's records and objects. The first step ends the
 //! access, and needs no quorum. Every step can be repeated.
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
 
-use super::deny_list::{exchange, write_record};
+use super::deny_list::{NODE_USER_PREFIX, exchange, write_record};
 use super::revocation::{HolderKind, Revocation};
 use super::{kubeconfig, nodes, store_clients};
 use crate::cluster::folder::LocalServer;
@@ -76,7 +76,10 @@ impl RevokeCommand {
             "an application needs a new certificate instead: see `engram cluster credentials`"
         );
         match self.kind {
-            HolderKind::User => kubeconfig::parse_user(name).map(drop),
+            HolderKind::User => match name.strip_prefix(NODE_USER_PREFIX) {
+                Some(node) => bail!("{name} is a node: use `engram cluster revoke worker {node}`"),
+                None => kubeconfig::parse_revocable_user(name).map(drop),
+            },
             HolderKind::Application => store_clients::parse_name(name).map(drop),
             HolderKind::Worker => {
                 let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');

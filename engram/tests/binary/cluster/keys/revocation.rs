@@ -169,12 +169,14 @@ async fn revoked_user_loses_its_streams_on_all_servers_and_can_get_a_new_kubecon
     for (line, message) in [
         ("user an", "is not known"),
         ("user engram-admin --unlisted", "rotate ca"),
-        ("user system:kube-controller-manager --unlisted", "reserves"),
+        ("user system:kube-controller-manager --unlisted", "rotate ca"),
+        ("user system:node:w --unlisted", "revoke worker w"),
         ("worker s2 --unlisted", "is a server"),
         ("worker ../w --unlisted", "DNS name"),
     ] {
         one.fails(&format!("revoke {line} --yes"), message).await;
     }
+    one.ok("revoke user system:kube-proxy --unlisted --yes").await;
     one.ok("revoke user ann --dry-run").await;
     assert!(may_call_kubelet(&admin, &ann).await);
 
