@@ -90,8 +90,12 @@ impl HealthCheck for ControllersCheck {
     }
 
     fn fault(&self) -> Option<String> {
-        // A failing watch does not count, or one unreadable resource would fail `/readyz`.
         self.0.stall().or_else(|| describe_faults(self.0.health().controller_faults().into_iter()))
+    }
+
+    /// Reports failing watches. One unreadable resource must not fail `/readyz`.
+    fn tolerated_fault(&self) -> Option<String> {
+        describe_faults(self.0.health().watch_faults().into_iter())
     }
 
     fn is_vital(&self) -> bool {

@@ -29,6 +29,10 @@ pub trait HealthCheck: Send + Sync {
     fn liveness_fault(&self) -> Option<String> {
         self.fault()
     }
+    /// Returns a failure that only `/healthz` reports, because the server should stay in use.
+    fn tolerated_fault(&self) -> Option<String> {
+        None
+    }
     /// Returns the series that the check adds to `/metrics`.
     fn metrics(&self) -> Vec<MetricFamily> {
         Vec::new()
@@ -193,7 +197,11 @@ impl Health {
             _ => true,
         });
         let run = |check: &Arc<dyn HealthCheck>| {
-            let fault = if probe == "livez" { check.liveness_fault() } else { check.fault() };
+            let fault = match probe {
+                "livez" => check.liveness_fault(),
+                "readyz" => check.fault(),
+                _ => check.fault().or_else(|| check.tolerated_fault()),
+            };
             (check.name().to_owned(), fault)
         };
         checks.map(run).collect()
@@ -203,5 +211,37 @@ impl Health {
         let paths =
             |probe| self.run(probe).into_iter().map(move |(name, _)| format!("/{probe}/{name}"));
         ["healthz", "livez", "readyz"].into_iter().flat_map(paths).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct FailingWatch;
+
+    impl HealthCheck for FailingWatch {
+        fn name(&self) -> &'static str {
+            "controllers"
+        }
+
+        fn fault(&self) -> Option<String> {
+            None
+        }
+
+        fn is_vital(&self) -> bool {
+            true
+        }
+
+        fn tolerated_fault(&self) -> Option<String> {
+            Some("pods".to_owned())
+        }
+    }
+
+    #[test]
+    fn a_tolerated_fault_fails_only_healthz() {
+        let health = Health::new(vec![Arc::new(FailingWatch)]);
+        let fails = |probe| health.run(probe).iter().any(|(_, fault)| fault.is_some());
+        assert_eq!(["healthz", "readyz", "livez"].map(fails), [true, false, false]);
     }
 }
