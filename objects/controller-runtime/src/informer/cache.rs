@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::health::supervise;
 use crate::informer::Change;
-use crate::informer::reflector::Update;
+use crate::informer::reflector::{Update, WatchStatus};
 use crate::key::ObjectKey;
 use crate::objects::ownership::controller_of;
 use crate::objects::selector::Labels;
@@ -91,6 +91,8 @@ pub struct ObjectCache {
     /// change. Order: lock `handlers` before `contents`.
     handlers: Mutex<Option<Vec<ChangeHandler>>>,
     synced: watch::Sender<bool>,
+    /// The status of the watch that feeds this cache.
+    pub status: WatchStatus,
 }
 
 #[derive(Default)]
@@ -106,6 +108,7 @@ impl ObjectCache {
             contents: RwLock::default(),
             handlers: Mutex::new(Some(Vec::new())),
             synced,
+            status: WatchStatus::default(),
         })
     }
 

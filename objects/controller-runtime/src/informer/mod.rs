@@ -292,7 +292,8 @@ impl Informers {
             let share = Box::new(move |listed| known.share(listed));
             let reader = ObjectReader { parse, stand_in, metadata: |it| it.metadata(), share };
             let apply = Box::new(move |update: Update<SharedObject>| target.apply(update));
-            let watch = follow_with(reader, endpoint, WatchParams::default(), shutdown, apply);
+            let (all, status) = (WatchParams::default(), cache.status.clone());
+            let watch = follow_with(reader, endpoint, all, shutdown, status, apply);
             let health = self.health.watch(format!("{plural}.{group}").trim_end_matches('.'));
             let (watch, closing) = (health.supervise(watch), cache.clone());
             self.tasks.spawn(async move {

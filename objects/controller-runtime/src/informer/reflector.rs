@@ -15,7 +15,8 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
@@ -58,6 +59,17 @@ pub enum Update<K> {
     Deleted(K),
 }
 
+/// Shows whether a watch has broken off and not yet recovered. Clones share the state.
+#[derive(Debug, Clone, Default)]
+pub struct WatchStatus(Arc<AtomicBool>);
+
+impl WatchStatus {
+    /// Returns whether the watch is failing, in which case its handler misses changes.
+    pub fn is_failing(&self) -> bool {
+        self.0.load(SeqCst)
+    }
+}
+
 /// The reason why a watch ended.
 enum WatchEnd {
     /// The server closed the watch, as it does after a timeout.
@@ -78,13 +90,26 @@ pub async fn follow<K>(
 ) where
     K: Resource + DeserializeOwned + Send + 'static,
 {
+    follow_with_status(api, selector, shutdown, WatchStatus::default(), on_update).await;
+}
+
+/// Like [`follow`], but also keeps `status` up to date.
+pub async fn follow_with_status<K>(
+    api: Api<K>,
+    selector: WatchParams,
+    shutdown: CancellationToken,
+    status: WatchStatus,
+    on_update: impl FnMut(Update<K>) + Send + 'static,
+) where
+    K: Resource + DeserializeOwned + Send + 'static,
+{
     let reader = ObjectReader {
         parse: parse::<K>,
         stand_in: from_metadata,
         metadata: K::meta,
         share: Box::new(|it| it),
     };
-    follow_with(reader, api.endpoint, selector, shutdown, Box::new(on_update)).await;
+    follow_with(reader, api.endpoint, selector, shutdown, status, Box::new(on_update)).await;
 }
 
 fn from_metadata<K: DeserializeOwned>(metadata: ObjectMeta) -> Option<K> {
@@ -112,9 +137,11 @@ pub(crate) async fn follow_with<K>(
     endpoint: ResourceEndpoint,
     selector: WatchParams,
     shutdown: CancellationToken,
+    status: WatchStatus,
     on_update: UpdateHandler<K>,
 ) {
-    let mut reflector = Reflector::new(reader, endpoint, selector, on_update);
+    let mut reflector =
+        Reflector { status, ..Reflector::new(reader, endpoint, selector, on_update) };
     let health = supervise::current();
     let mut backoff = WatchBackoff::default();
     loop {
@@ -129,7 +156,9 @@ pub(crate) async fn follow_with<K>(
         match &end {
             WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {}
             // The server does not serve this kind, and a restart would not change that.
-            WatchEnd::Failed(error) if status_of(error) == Some(404) => reflector.note_success(),
+            WatchEnd::Failed(error) if status_of(error) == Some(404) => {
+                health.watch_failing_since.lock().take();
+            }
             _ => {
                 health.watch_failing_since.lock().get_or_insert_with(Instant::now);
             }
@@ -162,6 +191,7 @@ pub(crate) async fn follow_with<K>(
                 if status_of(&error).is_some() { DELAY_MAX } else { UNREACHABLE_BACKOFF_MAX }
             }
         };
+        reflector.status.0.store(true, SeqCst);
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(backoff.next_delay(delay_max)) => {}
@@ -186,6 +216,7 @@ struct Reflector<K> {
     /// Whether the server sends periodic bookmarks, in which case a silent watch indicates a
     /// problem.
     has_bookmarks: bool,
+    status: WatchStatus,
     health: Arc<TaskHealth>,
     /// Tracks the running handler, so that health checks can detect one that never returns.
     handling: Arc<WorkerPool>,
@@ -207,12 +238,14 @@ impl<K> Reflector<K> {
             revision: None,
             streaming: true,
             has_bookmarks: false,
+            status: WatchStatus::default(),
             handling: health.add_pool(1),
             health,
         }
     }
 
     fn note_success(&self) {
+        self.status.0.store(false, SeqCst);
         self.health.watch_failing_since.lock().take();
     }
 

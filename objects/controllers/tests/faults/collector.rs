@@ -7,10 +7,12 @@ use serde_json::{Value, json};
 use crate::server::{DEFINITIONS, LONG_AGO, ScriptedServer, dependent, failure, object};
 
 const PATCH_OWNER: &str = "PATCH /api/v1/namespaces/n/secrets/owner";
+const LIST_HATS: &str = "GET /apis/a.test/v1/namespaces/n/hats";
 
 async fn start() -> ScriptedServer {
     let server = ScriptedServer::new();
     server.define_hats(true);
+    server.on(LIST_HATS, &[json!({"items": []})]);
     server.cache::<Secret>(json!([]));
     tokio::spawn(garbage::run(server.context.clone()));
     server.run_for(31).await;
@@ -74,5 +76,49 @@ async fn an_orphaning_owner_waits_a_second_for_unseen_dependents() {
     server.run_for(0.9).await;
     assert!(server.sent(PATCH_OWNER).is_empty());
     server.run_for(0.2).await;
+    assert_eq!(server.sent(PATCH_OWNER).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dependent_that_no_watch_shows_is_handled_before_its_owner_goes() {
+    for (finalizer, method) in [("orphan", "PATCH"), ("foregroundDeletion", "DELETE")] {
+        let server = start().await;
+        let write = format!("{method} /apis/a.test/v1/namespaces/n/hats/d");
+        server.on(&write, &[failure(500)]);
+        server.on(LIST_HATS, &[json!({"items": [dependent("d", "v1", "Secret")]})]);
+        server.on("GET /api/v1/namespaces/n/secrets/owner", &[deleted_owner(finalizer)]);
+        server.cache::<Secret>(json!([deleted_owner(finalizer)]));
+        server.run_for(5).await;
+        assert!(server.sent(PATCH_OWNER).is_empty(), "{finalizer}");
+        assert!(!server.sent(&write).is_empty(), "{finalizer}");
+        server.on(LIST_HATS, &[json!({"items": []})]);
+        server.run_for(30).await;
+        assert_eq!(server.sent(PATCH_OWNER).len(), 1, "{finalizer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resource_that_cannot_be_listed_blocks_orphaning_but_no_foreground_deletion() {
+    for (finalizer, patches) in [("orphan", 0), ("foregroundDeletion", 1)] {
+        let server = start().await;
+        server.on(LIST_HATS, &[failure(500)]);
+        server.cache::<Secret>(json!([deleted_owner(finalizer)]));
+        server.run_for(5).await;
+        assert_eq!(server.sent(PATCH_OWNER).len(), patches, "{finalizer}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dependent_is_orphaned_while_the_watch_of_a_synced_cache_fails() {
+    let server = ScriptedServer::new();
+    server.define_hats(true);
+    server.on(LIST_HATS, &[json!({"items": []})]);
+    server.on("WATCH /api/v1/secrets", &[failure(500)]);
+    let secrets = json!({"items": [dependent("d", "v1", "Secret")]});
+    server.on("GET /api/v1/namespaces/n/secrets", &[secrets]);
+    server.cache::<Secret>(json!([deleted_owner("orphan")]));
+    tokio::spawn(garbage::run(server.context.clone()));
+    server.run_for(35).await;
+    assert_eq!(server.sent("PATCH")[0]["metadata"]["ownerReferences"], json!([]));
     assert_eq!(server.sent(PATCH_OWNER).len(), 1);
 }

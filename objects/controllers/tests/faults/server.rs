@@ -1,4 +1,5 @@
 //! An API server with scripted responses. Its watches are silent, so a test feeds the caches.
+//! A response for the method `WATCH` makes the watches of its path fail.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,10 +37,15 @@ impl ScriptedServer {
         let service = tower::service_fn(move |request: http::Request<Body>| {
             let script = shared.clone();
             async move {
-                if request.uri().query().is_some_and(|query| query.contains("watch=true")) {
+                let watch = format!("WATCH {}", request.uri().path());
+                let is_scripted = script.lock().responses.contains_key(&watch);
+                if !is_scripted
+                    && request.uri().query().is_some_and(|query| query.contains("watch=true"))
+                {
                     std::future::pending::<()>().await;
                 }
                 let line = format!("{} {}", request.method(), request.uri().path());
+                let line = if is_scripted { watch } else { line };
                 let sent = request.into_body().collect_bytes().await?;
                 let body = script.lock().respond(line, serde_json::from_slice(&sent).ok());
                 let code = u16::try_from(body["code"].as_u64().unwrap_or(200))?;

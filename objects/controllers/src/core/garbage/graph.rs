@@ -29,7 +29,7 @@ pub(super) struct ObservedObject {
     pub(super) owners: Vec<OwnerReference>,
     pub(super) finalizers: Vec<String>,
     pub(super) deleting: bool,
-    /// The number of this observation in the graph.
+    /// The number of this observation in the graph. An object outside the graph counts as newest.
     observation: u64,
 }
 
@@ -46,7 +46,7 @@ impl ObservedObject {
             owners: meta.owner_references.clone().unwrap_or_default(),
             finalizers: meta.finalizers.clone().unwrap_or_default(),
             deleting: meta.deletion_timestamp.is_some(),
-            observation: 0,
+            observation: u64::MAX,
         })
     }
 
@@ -262,8 +262,9 @@ mod tests {
         let mut graph = Graph::default();
         let right = owned("d", "o").owners.remove(0);
         let wrong = OwnerReference { name: "other".into(), ..right.clone() };
-        graph.note_gone(&wrong, "", 0);
-        let is_gone = |owner| graph.is_gone(owner, "", &owned("d", "o"));
+        graph.observe(owned("d", "o"));
+        graph.note_gone(&wrong, "", graph.observations());
+        let is_gone = |owner| graph.is_gone(owner, "", &graph.get("d").unwrap());
         assert!(is_gone(&wrong) && !is_gone(&right));
     }
 

@@ -9,6 +9,7 @@
 //! other controllers already run are shared.
 
 mod decision;
+mod dependents;
 mod graph;
 mod monitors;
 mod requests;
@@ -44,6 +45,7 @@ pub async fn run(context: Context) {
         client: context.client.clone(),
         recorder: context.recorder("garbage-collector-controller"),
         resources: RwLock::default(),
+        monitors: Mutex::default(),
         graph: Mutex::default(),
         orphaning_since: Mutex::default(),
         queue: Queue::new(),
@@ -88,6 +90,8 @@ struct Collector {
     client: Client,
     recorder: Recorder,
     resources: RwLock<HashMap<GroupKind, Arc<ResourceType>>>,
+    /// The running watches, keyed by `plural.group`.
+    monitors: Mutex<HashMap<String, monitors::Monitor>>,
     graph: Mutex<Graph>,
     /// When the collector began to orphan the dependents of each owner, keyed by UID.
     orphaning_since: Mutex<HashMap<String, Instant>>,

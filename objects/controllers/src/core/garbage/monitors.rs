@@ -8,7 +8,7 @@ use controller_runtime::api::discovery::{Metadata, ResourceType, discover_all};
 use controller_runtime::context::Context;
 use controller_runtime::informer::Change;
 use controller_runtime::informer::cache::ObjectCache;
-use controller_runtime::informer::reflector::{self, Update};
+use controller_runtime::informer::reflector::{self, Update, WatchStatus};
 use kube::api::WatchParams;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -25,22 +25,30 @@ const REQUIRED_VERBS: [&str; 3] = ["list", "watch", "delete"];
 type SeenUids = Arc<Mutex<HashSet<String>>>;
 
 /// One watched resource.
-struct Monitor {
-    version: String,
+pub(super) struct Monitor {
+    resource: Arc<ResourceType>,
+    status: WatchStatus,
     seen: SeenUids,
     stop: CancellationToken,
     synced: watch::Receiver<bool>,
 }
 
+impl Monitor {
+    /// Returns the resource if its watch has not synced or is failing.
+    pub(super) fn unwatched_resource(&self) -> Option<Arc<ResourceType>> {
+        let is_synced = *self.synced.borrow();
+        (!is_synced || self.status.is_failing()).then(|| self.resource.clone())
+    }
+}
+
 pub(super) struct Monitors {
     context: Context,
     collector: Arc<Collector>,
-    running: Mutex<HashMap<String, Monitor>>,
 }
 
 impl Monitors {
     pub(super) fn new(context: Context, collector: Arc<Collector>) -> Self {
-        Self { context, collector, running: Mutex::default() }
+        Self { context, collector }
     }
 
     /// Retries discovery until it is complete, then waits for all watches to sync. Both waits have
@@ -57,7 +65,8 @@ impl Monitors {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(Duration::from_secs(5));
         }
-        let waits: Vec<_> = self.running.lock().values().map(|m| m.synced.clone()).collect();
+        let waits: Vec<_> =
+            self.collector.monitors.lock().values().map(|m| m.synced.clone()).collect();
         let all = async {
             for mut synced in waits {
                 // Do not wait for a monitor that has stopped.
@@ -75,7 +84,7 @@ impl Monitors {
         let found = discover_all(&self.context.client).await?;
         let mut known = HashMap::new();
         let mut wanted = HashSet::new();
-        let mut running = self.running.lock();
+        let mut running = self.collector.monitors.lock();
         for resource in found.resources {
             let key = (resource.api.group.clone(), resource.api.kind.clone());
             known.entry(key).or_insert_with(|| resource.clone());
@@ -85,7 +94,7 @@ impl Monitors {
             let name = resource.dotted();
             wanted.insert(name.clone());
             let former = running.get(&name);
-            if former.is_none_or(|it| it.version != resource.api.version) {
+            if former.is_none_or(|it| it.resource.api.version != resource.api.version) {
                 former.inspect(|it| it.stop.cancel());
                 let seen = former.map(|it| Arc::clone(&it.seen)).unwrap_or_default();
                 running.insert(name, self.monitor(resource, seen));
@@ -115,16 +124,16 @@ impl Monitors {
     }
 
     fn monitor(&self, resource: Arc<ResourceType>, seen: SeenUids) -> Monitor {
-        let version = resource.api.version.clone();
         let stop = self.context.shutdown.child_token();
         let (done, synced) = watch::channel(false);
         // Controllers request their informers at startup, long before discovery completes, so any
         // shared cache already exists.
-        match self.context.informers.running(&resource.api.group, &resource.api.plural) {
-            Some(cache) => self.share(cache, resource, done),
-            None => self.watch(resource, Arc::clone(&seen), stop.clone(), done),
-        }
-        Monitor { version, seen, stop, synced }
+        let status = match self.context.informers.running(&resource.api.group, &resource.api.plural)
+        {
+            Some(cache) => self.share(cache, resource.clone(), done),
+            None => self.watch(resource.clone(), Arc::clone(&seen), stop.clone(), done),
+        };
+        Monitor { resource, status, seen, stop, synced }
     }
 
     fn share(
@@ -132,7 +141,7 @@ impl Monitors {
         cache: Arc<ObjectCache>,
         resource: Arc<ResourceType>,
         done: watch::Sender<bool>,
-    ) {
+    ) -> WatchStatus {
         let collector = self.collector.clone();
         cache.subscribe(Box::new(move |change| {
             let (old, new) = match change {
@@ -148,10 +157,11 @@ impl Monitors {
                 collector.observe(object);
             }
         }));
-        let context = self.context.clone();
+        let (context, status) = (self.context.clone(), cache.status.clone());
         self.context
             .tasks
             .spawn(async move { done.send_replace(context.cache_synced(&cache).await) });
+        status
     }
 
     fn watch(
@@ -160,13 +170,16 @@ impl Monitors {
         seen: SeenUids,
         stop: CancellationToken,
         done: watch::Sender<bool>,
-    ) {
+    ) -> WatchStatus {
         let api = resource.objects(&self.context.client, "");
         let collector = self.collector.clone();
-        self.context.spawn(reflector::follow(api, WatchParams::default(), stop, move |update| {
+        let apply = move |update: Update<Metadata>| {
             apply_update(&collector, &resource, &mut seen.lock(), update);
             done.send_replace(true);
-        }));
+        };
+        let (all, status) = (WatchParams::default(), WatchStatus::default());
+        self.context.spawn(reflector::follow_with_status(api, all, stop, status.clone(), apply));
+        status
     }
 }
 

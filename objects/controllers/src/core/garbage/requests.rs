@@ -15,12 +15,13 @@ use tokio::time::Instant;
 
 use super::Collector;
 use super::decision::{GarbageDecision, OwnerState, decide};
+use super::dependents::OwnerDependents;
 use super::graph::{FOREGROUND, ORPHAN, ObservedObject};
 use crate::pod_control::CALLS_MAX;
 
-/// The delay before rechecking an owner that exists but has not appeared in a watch, because its
+/// The delay before rechecking an object that exists but has not appeared in a watch, because its
 /// deletion might be missed too.
-const UNSEEN_OWNER_RECHECK: Duration = Duration::from_secs(5);
+const UNSEEN_RECHECK: Duration = Duration::from_secs(5);
 /// The time that the watches get to show an owner's newest dependents, which would be deleted
 /// instead of orphaned once the owner is gone.
 const ORPHAN_GRACE: Duration = Duration::from_secs(1);
@@ -36,23 +37,28 @@ impl Collector {
         if object.waits_for_dependents() {
             return self.wait_for_dependents(&object).await;
         }
+        self.check_owners(&object).await
+    }
+
+    /// Deletes an object that has lost all its owners, or removes its references to the lost ones.
+    async fn check_owners(&self, object: &ObservedObject) -> ReconcileResult {
         if object.deleting {
             return Ok(None);
         }
         let mut owners = Vec::new();
         let mut unseen = false;
         for reference in &object.owners {
-            let (owner, was_seen) = self.look_up_owner(&object, reference).await?;
+            let (owner, was_seen) = self.look_up_owner(object, reference).await?;
             unseen |= !was_seen && owner != OwnerState::Gone;
             owners.push(owner);
         }
-        let dependents = self.graph.lock().dependents_of(&object);
+        let dependents = self.graph.lock().dependents_of(object);
         let in_cycle = dependents.iter().any(|d| d.waits_for_dependents());
-        match decide(&object, &owners, in_cycle, !dependents.is_empty()) {
-            GarbageDecision::Keep => Ok(unseen.then_some(UNSEEN_OWNER_RECHECK)),
-            GarbageDecision::Drop(owners) => self.drop_owners(&object, &owners).await,
+        match decide(object, &owners, in_cycle, !dependents.is_empty()) {
+            GarbageDecision::Keep => Ok(unseen.then_some(UNSEEN_RECHECK)),
+            GarbageDecision::Drop(owners) => self.drop_owners(object, &owners).await,
             GarbageDecision::Delete { policy, unblock } => {
-                self.delete(&object, policy, unblock).await
+                self.delete(object, policy, unblock).await
             }
         }
     }
@@ -159,12 +165,13 @@ impl Collector {
     async fn orphan_dependents(&self, owner: &ObservedObject) -> ReconcileResult {
         let since = *self.orphaning_since.lock().entry(owner.uid.clone()).or_insert(Instant::now());
         let grace_left = ORPHAN_GRACE.saturating_sub(since.elapsed());
-        let dependents = self.graph.lock().dependents_of(owner);
+        let OwnerDependents { watched, listed, list_error } = self.find_dependents(owner).await;
+        let dependents = [watched, listed].concat();
         let drops =
             dependents.iter().map(|d| self.drop_owners(d, std::slice::from_ref(&owner.uid)));
         let results = stream::iter(Vec::from_iter(drops)).buffer_unordered(CALLS_MAX);
         let failure = results.collect::<Vec<_>>().await.into_iter().find_map(Result::err);
-        failure.map_or(Ok(()), Err)?;
+        failure.or(list_error).map_or(Ok(()), Err)?;
         if !grace_left.is_zero() {
             return Ok(Some(grace_left));
         }
@@ -172,16 +179,21 @@ impl Collector {
     }
 
     async fn wait_for_dependents(&self, owner: &ObservedObject) -> ReconcileResult {
-        let dependents = self.graph.lock().dependents_of(owner);
-        let blocking: Vec<_> = dependents.iter().filter(|d| d.blocks(&owner.uid)).collect();
-        if blocking.is_empty() {
+        // A failed list is ignored, because a missed dependent is only deleted after its owner.
+        let OwnerDependents { mut watched, mut listed, .. } = self.find_dependents(owner).await;
+        watched.retain(|d| d.blocks(&owner.uid));
+        listed.retain(|d| d.blocks(&owner.uid));
+        if watched.is_empty() && listed.is_empty() {
             return self.remove_finalizer(owner, FOREGROUND).await;
         }
         // The owner is queued again when these dependents are deleted.
-        for dependent in blocking.iter().filter(|d| !d.deleting) {
+        for dependent in watched.iter().filter(|d| !d.deleting) {
             self.enqueue(dependent.uid.clone());
         }
-        Ok(None)
+        for dependent in &listed {
+            self.check_owners(dependent).await?;
+        }
+        Ok((!listed.is_empty()).then_some(UNSEEN_RECHECK))
     }
 
     async fn remove_finalizer(&self, object: &ObservedObject, finalizer: &str) -> ReconcileResult {
