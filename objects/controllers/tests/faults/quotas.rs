@@ -63,3 +63,18 @@ async fn an_object_without_a_charge_is_counted_when_it_appears() {
     server.run_for(2).await;
     assert_eq!(written(&server), json!(["2"]));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_fresh_charge_stays_although_each_recount_saw_a_creation_in_flight() {
+    let server = start().await;
+    let names = ["a", "b", "c", "d"];
+    for stored in 1..=names.len() {
+        set_usage(&server, &(stored + 1).to_string());
+        server.on(LIST_PODS, &[json!({"items": pods(&names[..stored])})]);
+        server.cache::<Pod>(pods(&names[..stored]));
+        server.run_for(10).await;
+    }
+    assert_eq!(written(&server), json!([]));
+    server.run_for(29).await;
+    assert_eq!(written(&server), json!(["4"]), "the last creation has failed");
+}

@@ -3,6 +3,7 @@
 //! The API server charges a quota before it stores an object, and the caches show the object later
 //! still. A usage above the count is therefore no error. It falls by the amounts that objects were
 //! seen to release. The rest, the surplus, is suspect only once it has outlasted every request.
+//! Charges have no identity, so a surplus has lasted only as far as it exceeds all later charges.
 //!
 //! Must not know: the API.
 
@@ -24,15 +25,25 @@ pub(super) struct QuotaCharges {
     pub(super) released: Amounts,
     /// The least surplus of all recounts since it appeared, and the time at which it is overdue.
     pub(super) surplus: Option<(Amounts, Instant)>,
+    /// The amounts that were charged since the surplus appeared.
+    pub(super) recent: Amounts,
 }
 
 impl QuotaCharges {
+    /// Returns the part of an earlier surplus that is left if all recent charges are in flight.
+    pub(super) fn lasting_part(&self, earlier: &Amounts, surplus: &Amounts) -> Amounts {
+        earlier.growth_from(&earlier.growth_from(&surplus.growth_from(&self.recent)))
+    }
+
     /// Records the surplus that a recount left. Returns the time until it is overdue.
     pub(super) fn record_surplus(&mut self, surplus: Amounts) -> Option<Duration> {
         let lasting = self.surplus.take().and_then(|(earlier, due)| {
-            let least = earlier.growth_from(&earlier.growth_from(&surplus));
+            let least = self.lasting_part(&earlier, &surplus);
             (!least.is_empty()).then_some((least, due))
         });
+        if lasting.is_none() {
+            self.recent = Amounts::default();
+        }
         let now = Instant::now();
         self.surplus = lasting.or((!surplus.is_empty()).then_some((surplus, now + WRITE_TIME_MAX)));
         self.surplus.as_ref().map(|(_, due)| due.saturating_duration_since(now))

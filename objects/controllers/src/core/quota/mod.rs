@@ -224,10 +224,12 @@ impl QuotaCounter {
         let key = ObjectKey::of(&**change.object());
         match change {
             Change::Updated { old, new } if old.uid() == new.uid() => {
-                let used = |quota: &ResourceQuota| quota.status.as_ref()?.used.clone();
+                let used = |quota: &ResourceQuota| Amounts::from_json(&json(&quota.status)["used"]);
+                let (before, after) = (used(old), used(new));
+                self.wake.with_charges(&key, |it| it.recent.add(&after.growth_from(&before)));
                 if old.spec != new.spec {
                     self.wake.queue.add(key);
-                } else if used(old) != used(new) {
+                } else if before != after {
                     self.wake.queue.add_batched(key, GROWTH_DELAY);
                 }
             }
@@ -256,6 +258,7 @@ impl QuotaCounter {
         let mut charged = reported.only(|name| hard.get(name).is_some());
         charged.reduce(&released);
         let surplus = charged.growth_from(&counted).only(|name| counted.get(name).is_some());
+        let leaked = self.wake.with_charges(key, |it| it.lasting_part(&leaked, &surplus));
         let recheck = self.wake.with_charges(key, |it| it.record_surplus(surplus));
         charged.reduce(&leaked);
         let mut used = counted;
