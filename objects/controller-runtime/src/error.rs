@@ -84,6 +84,12 @@ pub fn message_of(error: &kube::Error) -> String {
     }
 }
 
+/// Returns whether an error proves that a write has no effect. Proxies report a timeout as 408 or
+/// 499.
+pub fn is_rejected(error: &kube::Error) -> bool {
+    matches!(status_of(error), Some(400..=407 | 409..=498))
+}
+
 /// Returns whether the error means that the object does not exist.
 pub fn is_not_found(error: &kube::Error) -> bool {
     status_of(error) == Some(404)

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use controller_runtime::api::disrupt::delete_with_condition;
+use controller_runtime::error::is_rejected;
 use controller_runtime::health::TaskHealth;
 use controller_runtime::objects::pods;
 use jiff::Timestamp;
@@ -19,7 +20,7 @@ use crate::framework::cycle::SchedulingFailure;
 use crate::framework::plugins::default_preemption::VICTIM_REASON;
 use crate::snapshot::{PodInfo, VictimDeletion, nominated_node};
 use crate::watches::SchedulerInput;
-use crate::write_error::{WriteError, is_rejected};
+use crate::write_error::WriteError;
 use crate::writer::SchedulerWriter;
 
 pub(super) struct FailureReport {

@@ -1,7 +1,7 @@
 //! The errors that can occur while the scheduler writes a decision to the API server. Their
 //! messages appear in the pod's `PodScheduled` condition.
 
-use controller_runtime::error::{is_conflict, message_of, status_of};
+use controller_runtime::error::{is_conflict, is_rejected, message_of};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::leader::LeaseLost;
 use controller_runtime::objects::claims::DeviceBindingError;
@@ -39,12 +39,6 @@ impl BindingError {
             Self::Extender(_) | Self::LeaseLost(_) | Self::Panicked => true,
         }
     }
-}
-
-/// Returns whether an error proves that a write has no effect. Proxies report a timeout as 408 or
-/// 499.
-pub(crate) fn is_rejected(error: &kube::Error) -> bool {
-    matches!(status_of(error), Some(400..=407 | 409..=498))
 }
 
 /// The reason why a write failed, or why the wait for its effect ended.

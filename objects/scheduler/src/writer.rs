@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use controller_runtime::api::{Api, ApiCall};
 use controller_runtime::context::Context;
-use controller_runtime::error::is_conflict;
+use controller_runtime::error::{is_conflict, is_rejected};
 use controller_runtime::informer::InformerKind;
 use controller_runtime::objects::pods;
 use futures::FutureExt as _;
@@ -24,7 +24,7 @@ use crate::framework::extender::Extender;
 use crate::framework::objects::ClusterObjects;
 use crate::snapshot::{PodInfo, nominated_node};
 use crate::watches::{SchedulerInbox, SchedulerInput};
-use crate::write_error::{WriteError, is_rejected};
+use crate::write_error::WriteError;
 
 /// The maximum number of concurrent API calls. It is large enough for the store to commit many
 /// bindings with each sync.

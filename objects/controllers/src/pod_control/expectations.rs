@@ -10,7 +10,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use controller_runtime::api::Api;
-use controller_runtime::error::{Error, status_of};
+use controller_runtime::error::{Error, is_rejected};
 use controller_runtime::informer::Informer;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::{is_being_deleted, is_controlled_by};
@@ -146,7 +146,7 @@ impl OwnedPods {
         let cached = pods.controlled_by(owner.meta());
         let cached: HashSet<_> = cached.iter().filter_map(|pod| staying(&pod.metadata)).collect();
         if cached != live.iter().filter_map(staying).collect() {
-            self.compare_after(&key, COMPARISON_DELAY);
+            self.compare_later(&key);
             return Ok(false);
         }
         self.expectations.forget(&key);
@@ -156,22 +156,17 @@ impl OwnedPods {
     /// Returns whether a failed write may have taken effect, and so must stay expected. If so,
     /// schedules a comparison with the server.
     pub(crate) fn keep_expecting(&self, owner: &ObjectKey, error: &kube::Error) -> bool {
-        match status_of(error) {
-            // The server may still be working on the request.
-            None | Some(502 | 504) => self.compare_after(owner, COMPARISON_DELAY),
-            Some(500..) => self.compare_after(owner, Duration::ZERO),
-            Some(_) => return false,
+        if is_rejected(error) {
+            return false;
         }
+        self.compare_later(owner);
         true
     }
 
-    fn compare_after(&self, owner: &ObjectKey, delay: Duration) {
-        let due = Some(Instant::now() + delay);
-        self.expectations.update(owner, |it| it.compare_at = it.compare_at.max(due));
-        // Without a delay, the retry of the failed reconciliation compares, after its backoff.
-        if !delay.is_zero() {
-            self.queue.add_after(owner.clone(), delay);
-        }
+    fn compare_later(&self, owner: &ObjectKey) {
+        let due = Instant::now() + COMPARISON_DELAY;
+        self.expectations.update(owner, |it| it.compare_at = Some(due));
+        self.queue.add_after(owner.clone(), COMPARISON_DELAY);
     }
 }
 

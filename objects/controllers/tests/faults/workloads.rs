@@ -99,3 +99,28 @@ async fn an_owner_does_not_count_a_pod_of_another_namespace() {
     server.run_for(1).await;
     assert_eq!(server.sent(CREATE_POD).len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_creation_with_an_unknown_outcome_gets_time_to_be_stored() {
+    for code in [500, 503, 408, 499] {
+        let server = start(json!([]));
+        server.on(CREATE_POD, &[failure(code)]);
+        server.cache::<ReplicaSet>(json!([owner()]));
+        server.run_for(4).await;
+        assert_eq!(server.sent(CREATE_POD).len(), 1, "{code}");
+        server.run_for(2).await;
+        assert_eq!(server.sent(CREATE_POD).len(), 2, "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_stays_in_the_status_until_the_next_attempt() {
+    let server = start(json!([]));
+    server.on(CREATE_POD, &[failure(500)]);
+    let mut set = owner();
+    set["status"] = json!({"conditions": [{"type": "ReplicaFailure", "message": "m"}]});
+    server.cache::<ReplicaSet>(json!([set]));
+    server.run_for(4).await;
+    let last = server.sent("PUT").pop().expect("a status");
+    assert_eq!(last["status"]["conditions"][0]["type"], "ReplicaFailure");
+}

@@ -89,6 +89,8 @@ impl<K: ReplicaKind> ReplicaSets<K> {
         let acted = if may_act { self.scale(key, &owner, &set, &active).await } else { Ok(()) };
         let now = self.clock.now();
         let failure = acted.as_ref().err().map(Error::message);
+        // A failure stays reported during the wait for the next attempt.
+        let failure = if all_seen { failure } else { status::reported_failure(&set) };
         let wanted = ReplicaSetStatus {
             observed_generation: status::observed_generation(&set, all_seen),
             ..status::compute(&set, &active, terminating, failure.as_deref(), now)

@@ -52,6 +52,12 @@ pub(super) fn observed_generation(set: &ReplicaSet, all_seen: bool) -> Option<i6
     set.status.as_ref().and_then(|status| status.observed_generation)
 }
 
+/// Returns the message of the ReplicaSet's failure condition, if it has one.
+pub(super) fn reported_failure(set: &ReplicaSet) -> Option<String> {
+    let conditions = set.status.as_ref()?.conditions.as_ref()?;
+    conditions.iter().find(|c| c.type_.as_deref() == Some(REPLICA_FAILURE))?.message.clone()
+}
+
 fn count(active: &[Arc<Pod>], counts: impl Fn(&Pod) -> bool) -> i32 {
     i32::try_from(active.iter().filter(|pod| counts(pod)).count()).unwrap_or(i32::MAX)
 }

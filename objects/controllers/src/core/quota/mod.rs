@@ -22,7 +22,7 @@ use controller_runtime::api::{Api, parse};
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, every, on_change, reconcile_keys};
-use controller_runtime::error::{Error, ReconcileResult, status_of};
+use controller_runtime::error::{Error, ReconcileResult, is_rejected};
 use controller_runtime::informer::{Change, Informer, InformerKind};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::queue::Queue;
@@ -269,7 +269,7 @@ impl QuotaCounter {
         }
         let written = self.write_status(&quota, &hard, &used).await;
         // A write with an unknown outcome counts as stored, so that nothing is subtracted twice.
-        if !written.as_ref().is_err_and(|error| matches!(status_of(error), Some(400..500))) {
+        if !written.as_ref().is_err_and(is_rejected) {
             self.wake.with_charges(key, |it| {
                 it.released = it.released.growth_from(&released);
                 it.surplus.take_if(|_| !leaked.is_empty());
