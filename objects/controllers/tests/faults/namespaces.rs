@@ -67,3 +67,14 @@ async fn a_namespace_stays_while_the_server_has_not_loaded_a_resource() {
         assert_eq!(server.sent(FINALIZE).len(), 1, "{gap}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_object_that_is_listed_without_a_uid_is_not_deleted_by_name() {
+    for response in [failure(404), object("s", json!({}))] {
+        let server = start();
+        server.on(SECRETS, &[json!({"items": [{"metadata": {"name": "s"}}]})]);
+        server.on(&format!("{SECRETS}/s"), &[response]);
+        server.run_for(20).await;
+        assert!(server.sent("DELETE").is_empty() && server.sent(FINALIZE).is_empty());
+    }
+}

@@ -145,11 +145,14 @@ async fn delete_one(
     object: &ObjectMeta,
 ) -> kube::Result<()> {
     let name = object.name.as_deref().unwrap_or_default();
-    if object.uid.is_none() {
-        // If the object is unreadable, this returns the cause.
-        api.get_opt(name).await?;
+    // If the object is unreadable, this read returns the cause. An object that now has a UID may
+    // belong to a successor of the namespace, so it is left to the next pass.
+    if object.uid.is_none() && api.get_opt(name).await?.is_none_or(|it| it.metadata.uid.is_some()) {
+        return Ok(());
     }
-    let same_object = Preconditions { uid: object.uid.clone(), resource_version: None };
+    // An extension server may assign no UIDs.
+    let resource_version = object.resource_version.clone().filter(|_| object.uid.is_none());
+    let same_object = Preconditions { uid: object.uid.clone(), resource_version };
     let params = DeleteParams::background().preconditions(same_object);
     // Compat: admission and audit see `deletecollection`, as in Kubernetes. That verb also never
     // removes an unreadable object, which may have finalizers.
