@@ -86,7 +86,8 @@ impl ApiServerSetup {
         unenforced::check(&mut given)?;
         let store = StoreSetup::read(&mut given)?;
         // Order: the proxies are set before anything can call a webhook.
-        if let Some(path) = given.existing_file("egress-selector-config-file")? {
+        let egress_file = given.existing_file("egress-selector-config-file")?;
+        if let Some(path) = egress_file {
             serve::read_egress_proxies(&path, &mut given.warnings)?.install();
         }
         let ip: IpAddr = given.parsed("bind-address")?.unwrap_or_else(|| [0, 0, 0, 0].into());
@@ -121,7 +122,8 @@ impl ApiServerSetup {
         options.reads_max = given.parsed("max-requests-inflight")?.unwrap_or(options.reads_max);
         let writes_max = given.parsed("max-mutating-requests-inflight")?;
         options.writes_max = writes_max.unwrap_or(options.writes_max);
-        if let Some(interval) = access_flags::read_duration(&given, "etcd-compaction-interval")? {
+        let interval = access_flags::read_duration(&given, "etcd-compaction-interval")?;
+        if let Some(interval) = interval {
             options.compaction_interval = Some(interval).filter(|interval| !interval.is_zero());
         }
         options.names =

@@ -123,7 +123,8 @@ impl MockSource {
         at: usize,
         txn: pb::TxnRequest,
     ) -> tonic::Result<pb::TxnResponse> {
-        if let Some(delay) = self.next_txn_delay.lock().take() {
+        let delay = self.next_txn_delay.lock().take();
+        if let Some(delay) = delay {
             let source = Arc::clone(self);
             tokio::spawn(async move {
                 pass(delay).await;
@@ -146,7 +147,8 @@ impl MockSource {
         if self.conditions.lock()[at] != Condition::Healthy {
             return Status::unavailable("the connection broke").into_http();
         }
-        if let Some(error) = self.next_error.lock().take() {
+        let error = self.next_error.lock().take();
+        if let Some(error) = error {
             return error.into_http();
         }
         let reader = self.members[at].reader();

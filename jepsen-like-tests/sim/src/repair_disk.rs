@@ -26,7 +26,8 @@ impl SimRepairDisk {
     }
 
     fn maybe_crash(&self) -> io::Result<()> {
-        match self.dice.lock().chance(CRASHES_PER_MILLE) {
+        let crashes = self.dice.lock().chance(CRASHES_PER_MILLE);
+        match crashes {
             true => Err(io::Error::other("power cut")),
             false => Ok(()),
         }
