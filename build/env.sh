@@ -8,6 +8,10 @@ export ENGRAM_CACHE=${ENGRAM_CACHE:-$HOME/.cache/engram}
 # In CI the build output outlives the clone, so that a second run is warm.
 if [ "${CI:-}" = true ]; then
   export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ENGRAM_CACHE/target}
+  # A cache that was filled incrementally stays in that mode, because a switch compiles the whole workspace again.
+  if compgen -G "$CARGO_TARGET_DIR/debug/incremental/engram-*" >/dev/null; then
+    CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-1}
+  fi
   export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
   # A panic names its line without debug information, and compiling is faster.
   export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
