@@ -24,8 +24,14 @@ const DISCOVERED: &str = "discovered";
 #[derive(Debug)]
 pub(crate) struct DataDir {
     member: PathBuf,
-    /// The open lock file, which is kept only to hold the lock.
-    _lock: File,
+    lock: File,
+}
+
+impl Drop for DataDir {
+    /// Closing the file would not release the lock while a starting child process shares it.
+    fn drop(&mut self) {
+        drop(self.lock.unlock());
+    }
 }
 
 impl DataDir {
@@ -41,7 +47,7 @@ impl DataDir {
         let lock = lock(path)?;
         let member = path.join("member");
         make_private(&member).with_context(|| format!("cannot access {}", member.display()))?;
-        Ok(DataDir { member, _lock: lock })
+        Ok(DataDir { member, lock })
     }
 
     /// Returns whether a member has run in this directory before.
@@ -167,6 +173,7 @@ mod tests {
         assert_eq!(mode, 0o700);
         let error = DataDir::open(&path).expect_err("it is in use");
         assert!(format!("{error:#}").contains("in use by another process"), "{error:#}");
+        let _inherited = first.lock.try_clone().expect("a second descriptor");
         drop(first);
         DataDir::open(&path).expect("free again");
     }
