@@ -33,6 +33,9 @@ async fn an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag
     let peers = programs::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
+    // A clean stop commits the member list, which a take-over needs.
+    let args = flags(folder.path(), "http", port, "");
+    started(&peers.join("etcd"), args, port).await.stop(Signal::TERM).await;
     let mut etcd = started(&peers.join("etcd"), flags(folder.path(), "http", port, ""), port).await;
     for value in ["1", "2"] {
         etcd.put("a", value).await;
@@ -71,6 +74,8 @@ async fn a_separate_wal_directory_is_imported_with_the_data() {
     let data_dir = folder.path().join("data");
     let more = format!("--wal-dir {}", folder.path().join("log").display());
     let args = flags(&data_dir, "http", port, &more);
+    // etcd commits its database only at intervals, and a take-over needs the member list in it.
+    started(&peers.join("etcd"), args.clone(), port).await.stop(Signal::TERM).await;
     let mut etcd = started(&peers.join("etcd"), args.clone(), port).await;
     etcd.put("a", "1").await;
     etcd.kill().await;
