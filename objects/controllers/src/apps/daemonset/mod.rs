@@ -29,6 +29,7 @@ use tokio::time::Instant;
 
 use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory};
 use super::workload::{self, Availability, RECHECK, label, unless_zero};
+use crate::own_writes::OwnWrites;
 use crate::pod_control::claim::claim_all;
 use crate::pod_control::{OwnedPods, PodDemand};
 use hosts::DaemonHosts;
@@ -51,6 +52,7 @@ pub async fn run(context: Context) {
         history: TemplateHistory::new::<DaemonSet>(&context, queue.clone(), REVISION_LABEL),
         restarts: RestartDelays::default(),
         hosts: DaemonHosts::default(),
+        statuses: OwnWrites::default(),
         own,
     });
     let DaemonSets { sets, pods, nodes, history, .. } = &*controller;
@@ -72,6 +74,7 @@ struct DaemonSets {
     history: TemplateHistory,
     restarts: RestartDelays,
     hosts: DaemonHosts,
+    statuses: OwnWrites,
     own: Arc<OwnedPods>,
     clock: Clock,
 }
@@ -93,14 +96,20 @@ impl DaemonSets {
     }
 
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
+        // Order: check the status before reading the set, which is then no older than the check.
+        let is_behind = self.statuses.unseen(key, |key| self.sets.get(key)).is_some();
         let Some(set) = self.sets.try_get(key)?.filter(|set| !is_being_deleted(&set.metadata))
         else {
             self.own.expectations.forget(key);
+            self.statuses.forget(key);
             self.history.forget(key);
             self.restarts.forget(key);
             self.hosts.forget(key);
             return Ok(None);
         };
+        if is_behind {
+            return Ok(Some(RECHECK));
+        }
         let mut status = set.status.clone().unwrap_or_default();
         let collisions = status.collision_count.unwrap_or_default();
         let revisions = self.history.record(&*set, &set.spec.template, collisions).await?;
@@ -186,7 +195,10 @@ impl DaemonSets {
     async fn write_status(&self, set: &DaemonSet, status: DaemonSetStatus) -> Result<(), Error> {
         if set.status.as_ref() != Some(&status) {
             let set = DaemonSet { status: Some(status), ..set.clone() };
-            ignore_not_found(requests::update_status(&self.own.client, &set).await)?;
+            let written = requests::update_status(&self.own.client, &set).await;
+            if let Some(stored) = ignore_not_found(written)? {
+                self.statuses.wrote(&ObjectKey::of(&set), &stored);
+            }
         }
         Ok(())
     }

@@ -29,6 +29,7 @@ use k8s_openapi::api::core::v1::{Pod, ReplicationController};
 use kube::api::ObjectMeta;
 
 use super::workload::{self, Availability, RECHECK};
+use crate::own_writes::OwnWrites;
 use crate::pod_control::claim::claim_all;
 use crate::pod_control::{OwnedPods, PodDemand};
 use kinds::ReplicaKind;
@@ -52,6 +53,7 @@ async fn run_for<K: ReplicaKind>(context: Context, name: &'static str, component
         clock: context.clock,
         sets: context.informer(),
         pods: context.informer(),
+        statuses: OwnWrites::default(),
         own,
     });
     if all_synced!(context, controller.sets, controller.pods) {
@@ -66,16 +68,23 @@ async fn run_for<K: ReplicaKind>(context: Context, name: &'static str, component
 struct ReplicaSets<K> {
     sets: Informer<K>,
     pods: Informer<Pod>,
+    statuses: OwnWrites,
     own: Arc<OwnedPods>,
     clock: Clock,
 }
 
 impl<K: ReplicaKind> ReplicaSets<K> {
     async fn reconcile(&self, key: &ObjectKey) -> ReconcileResult {
+        // Order: check the status before reading the set, which is then no older than the check.
+        let is_behind = self.statuses.unseen(key, |key| self.sets.get(key)).is_some();
         let Some(owner) = self.sets.try_get(key)? else {
             self.own.expectations.forget(key);
+            self.statuses.forget(key);
             return Ok(None);
         };
+        if is_behind {
+            return Ok(Some(RECHECK));
+        }
         let set = owner.as_replica_set();
         let spec = &set.spec;
         if is_empty(&spec.selector) {
@@ -96,7 +105,10 @@ impl<K: ReplicaKind> ReplicaSets<K> {
             ..status::compute(&set, &active, terminating, failure.as_deref(), now)
         };
         if let Some(changed) = owner.with_status(wanted) {
-            ignore_not_found(requests::update_status(&self.own.client, &changed).await)?;
+            let written = requests::update_status(&self.own.client, &changed).await;
+            if let Some(stored) = ignore_not_found(written)? {
+                self.statuses.wrote(key, &stored);
+            }
         }
         let next = Availability::at(now, spec.min_ready_seconds).next_change(&active);
         acted.map(|()| next.or(self.own.expectations.pending_until(&*owner).map(|_| RECHECK)))
