@@ -58,7 +58,8 @@ pub(crate) fn claim<O: Resource, K: Resource>(
 /// adopted objects are included as the server returned them.
 ///
 /// *Errors*: fails if an adoption or release fails; the others are still performed. Also fails if
-/// an object of the owner cannot be parsed, because the owner would otherwise replace it.
+/// an object of the owner cannot be parsed, because the owner would otherwise replace it, or if
+/// the read before an adoption shows that the owner has been deleted.
 pub(crate) async fn claim_all<O, K>(
     client: &Client,
     owner: &O,
@@ -108,7 +109,7 @@ where
     informer.check_controlled_by(meta)?;
     let candidates = informer.claimable(meta, selector.match_labels.as_ref());
     let api = Api::<K>::namespaced(client.clone(), namespace);
-    let (mut owned, mut failure, mut alive) = (Vec::new(), None, None);
+    let (mut owned, mut failure, mut alive) = (Vec::new(), None, false);
     for object in candidates {
         let result = match claim(owner, selector, &*object) {
             Claim::Ignore => continue,
@@ -121,11 +122,10 @@ where
                 release(&api, owner, &*object, finalizer).await.map(|()| None)
             }
             Claim::Adopt => {
-                if alive.is_none() {
-                    alive = Some(is_alive(client, owner).await?);
-                }
-                if alive != Some(true) {
-                    continue;
+                alive = alive || is_alive(client, owner).await?;
+                if !alive {
+                    // The owner would otherwise replace the objects that its deletion has orphaned.
+                    return Err(Error::Behind("the owner has been deleted".to_owned()));
                 }
                 adopt(&api, owner, &*object, finalizer).await
             }
