@@ -79,18 +79,26 @@ pub(super) struct Graph {
     /// The owners that the server confirmed as absent, each with the namespace in which it was
     /// looked up, and with the number of observations before that lookup.
     gone: HashMap<String, u64>,
+    /// The observation and namespace of each owner that has orphaned its dependents, keyed by UID.
+    orphaning_owners: HashMap<String, (u64, String)>,
     observations: u64,
 }
 
 /// The maximum number of absent owners to remember. At the limit the set is cleared, and owners are
 /// looked up again.
 const GONE_MAX: usize = 10_000;
+/// The maximum number of orphaning owners to remember. At the limit the oldest is forgotten.
+const ORPHANING_OWNERS_MAX: usize = 10_000;
 
 impl Graph {
     /// Records the current state of an object. Returns the UIDs of the objects to examine.
     pub(super) fn observe(&mut self, object: ObservedObject) -> Vec<String> {
         let uid = object.uid.clone();
         self.observations += 1;
+        if !object.deleting || object.waits_for_dependents() {
+            // An owner can be undeleted, or deleted again with another policy.
+            self.orphaning_owners.remove(&uid);
+        }
         let object = Arc::new(ObservedObject { observation: self.observations, ..object });
         let old = self.objects.insert(uid.clone(), object.clone());
         let owners_before = old.as_ref().map(|o| o.owners.clone()).unwrap_or_default();
@@ -172,6 +180,25 @@ impl Graph {
         dependent: &ObservedObject,
     ) -> bool {
         self.gone.get(&owner_identity(owner, namespace)) >= Some(&dependent.observation)
+    }
+
+    /// Records that the owner orphans its dependents, including those that a watch shows late.
+    pub(super) fn note_orphaning(&mut self, owner: &ObservedObject) {
+        let owners = &mut self.orphaning_owners;
+        owners.insert(owner.uid.clone(), (owner.observation, owner.namespace.clone()));
+        if owners.len() > ORPHANING_OWNERS_MAX {
+            let oldest = owners.values().map(|(observation, _)| *observation).min();
+            owners.retain(|_, (observation, _)| Some(*observation) != oldest);
+        }
+    }
+
+    /// Returns the UIDs of the object's owners whose deletion should have orphaned it.
+    pub(super) fn orphaning_owners_of(&self, object: &ObservedObject) -> Vec<String> {
+        let owners = object.owners.iter().filter(|owner| {
+            let namespace = self.orphaning_owners.get(&owner.uid).map(|(_, namespace)| namespace);
+            namespace.is_some_and(|it| it.is_empty() || *it == object.namespace)
+        });
+        owners.map(|owner| owner.uid.clone()).collect()
     }
 
     /// Returns whether the owner has been observed in a valid namespace for the dependent and is

@@ -22,8 +22,8 @@ use crate::pod_control::CALLS_MAX;
 /// The delay before rechecking an object that exists but has not appeared in a watch, because its
 /// deletion might be missed too.
 const UNSEEN_RECHECK: Duration = Duration::from_secs(5);
-/// The time that the watches get to show an owner's newest dependents, which would be deleted
-/// instead of orphaned once the owner is gone.
+/// The time that the watches get to show an owner's newest dependents. Once the owner is gone, only
+/// this process knows that they must be orphaned.
 const ORPHAN_GRACE: Duration = Duration::from_secs(1);
 
 impl Collector {
@@ -51,6 +51,10 @@ impl Collector {
             let (owner, was_seen) = self.look_up_owner(object, reference).await?;
             unseen |= !was_seen && owner != OwnerState::Gone;
             owners.push(owner);
+        }
+        let orphaning = self.graph.lock().orphaning_owners_of(object);
+        if !orphaning.is_empty() && owners.contains(&OwnerState::Gone) {
+            return self.drop_owners(object, &orphaning).await;
         }
         let dependents = self.graph.lock().dependents_of(object);
         let in_cycle = dependents.iter().any(|d| d.waits_for_dependents());
@@ -175,6 +179,7 @@ impl Collector {
         if !grace_left.is_zero() {
             return Ok(Some(grace_left));
         }
+        self.graph.lock().note_orphaning(owner);
         self.remove_finalizer(owner, ORPHAN).await
     }
 
