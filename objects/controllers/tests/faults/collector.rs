@@ -4,7 +4,9 @@ use engram_controllers::core::garbage;
 use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 
-use crate::server::{DEFINITIONS, LONG_AGO, ScriptedServer, dependent, failure, object};
+use crate::server::{
+    DEFINITIONS, LONG_AGO, ScriptedServer, dependent, failure, object, with_metadata,
+};
 
 const PATCH_OWNER: &str = "PATCH /api/v1/namespaces/n/secrets/owner";
 const LIST_HATS: &str = "GET /apis/a.test/v1/namespaces/n/hats";
@@ -121,4 +123,33 @@ async fn a_dependent_is_orphaned_while_the_watch_of_a_synced_cache_fails() {
     server.run_for(35).await;
     assert_eq!(server.sent("PATCH")[0]["metadata"]["ownerReferences"], json!([]));
     assert_eq!(server.sent(PATCH_OWNER).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dependent_that_appears_after_its_orphaning_owner_is_gone_is_orphaned() {
+    for (namespace, is_undeleted, is_kept) in
+        [("n", false, true), ("n", true, false), ("other", false, false)]
+    {
+        let (server, path) = (start().await, format!("/api/v1/namespaces/{namespace}/secrets"));
+        let mut gone = failure(404);
+        gone["details"] = json!({"name": "owner"});
+        server.on(&format!("GET {path}/owner"), &[gone]);
+        server.cache::<Secret>(json!([deleted_owner("orphan")]));
+        server.run_for(2).await;
+        if is_undeleted {
+            server.cache::<Secret>(json!([with_metadata(
+                object("owner", json!({})),
+                "resourceVersion",
+                "2"
+            )]));
+        }
+        server.cache::<Secret>(json!([]));
+        server.run_for(600).await;
+        let late = with_metadata(dependent("d", "v1", "Secret"), "namespace", namespace);
+        server.cache::<Secret>(json!([late]));
+        server.run_for(1).await;
+        assert_eq!(server.sent("DELETE").is_empty(), is_kept, "{namespace} {is_undeleted}");
+        let patch = server.sent(&format!("PATCH {path}/d")).pop().unwrap_or_default();
+        assert_eq!(patch["metadata"]["ownerReferences"] == json!([]), is_kept);
+    }
 }

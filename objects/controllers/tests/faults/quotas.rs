@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, ResourceQuota, Service};
+use k8s_openapi::api::resource::v1::{DeviceClass, ResourceClaim};
 use serde_json::{Value, json};
 
-use crate::server::{LIST_PODS, ScriptedServer, object};
+use crate::server::{
+    LIST_PODS, LONG_AGO, ScriptedServer, dependent, failure, object, with_metadata,
+};
 
 fn pods(names: &[&str]) -> Value {
     names.iter().map(|name| object(name, json!({}))).collect()
@@ -77,4 +80,52 @@ async fn a_fresh_charge_stays_although_each_recount_saw_a_creation_in_flight() {
     assert_eq!(written(&server), json!([]));
     server.run_for(29).await;
     assert_eq!(written(&server), json!(["4"]), "the last creation has failed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_is_written_again_only_if_its_write_was_rejected() {
+    // After the 504, the usage of 1 is the stored release and the charge of a new pod.
+    for (code, writes) in [(409, json!(["0", "0"])), (504, json!(["0"]))] {
+        let server = start().await;
+        let responses = [failure(code), object("q", json!({}))];
+        server.on("PUT /api/v1/namespaces/n/resourcequotas/q/status", &responses);
+        server.cache::<Pod>(pods(&[]));
+        server.run_for(10).await;
+        assert_eq!(written(&server), writes, "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_whose_charge_ended_with_its_grace_period_releases_nothing_when_it_goes() {
+    let server = start().await;
+    let stuck = with_metadata(object("stuck", json!({})), "deletionTimestamp", LONG_AGO);
+    let stuck = with_metadata(stuck, "deletionGracePeriodSeconds", 30);
+    server.cache::<Pod>(json!([object("a", json!({})), stuck]));
+    set_usage(&server, "2");
+    server.run_for(5).await;
+    server.cache::<Pod>(pods(&["a"]));
+    server.run_for(5).await;
+    assert_eq!(written(&server), json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_and_its_claim_release_their_extended_resource_once() {
+    const GPUS: &str = "requests.a.test/gpu";
+    let server = start().await;
+    server.cache::<DeviceClass>(json!([{"metadata": {"name": "gpu"},
+        "spec": {"extendedResourceName": "a.test/gpu"}}]));
+    let containers = json!([{"resources": {"requests": {"a.test/gpu": "1"}}}]);
+    server.cache::<Pod>(json!([object("owner", json!({"spec": {"containers": containers}}))]));
+    let annotations = json!({"resource.kubernetes.io/extended-resource-claim": "true"});
+    let mut claim = with_metadata(dependent("c", "v1", "Pod"), "annotations", annotations);
+    claim["spec"] = json!({"devices": {"requests": [{"exactly": {"deviceClassName": "gpu"}}]}});
+    server.cache::<ResourceClaim>(json!([claim]));
+    let hard = json!({GPUS: "9"});
+    let quota = json!({"spec": {"hard": hard}, "status": {"hard": hard, "used": {GPUS: "2"}}});
+    server.cache::<ResourceQuota>(json!([object("gpus", quota)]));
+    server.run_for(5).await;
+    server.cache::<Pod>(json!([]));
+    server.cache::<ResourceClaim>(json!([]));
+    server.run_for(5).await;
+    assert_eq!(server.sent("PUT")[0]["status"]["used"][GPUS], "1");
 }

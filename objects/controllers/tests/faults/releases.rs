@@ -106,3 +106,22 @@ async fn an_old_certificate_request_is_deleted_by_its_uid() {
     server.run_for(1).await;
     assert_eq!(server.sent("DELETE")[0]["preconditions"]["uid"], "old");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_volume_of_a_folder_stays_if_only_the_cache_lacks_its_node() {
+    let server = ScriptedServer::new();
+    let metadata = json!({"name": "v", "annotations": {"engram.dev/folder-node": "a"},
+        "deletionTimestamp": LONG_AGO, "finalizers": ["engram.dev/folder"]});
+    server.cache::<PersistentVolume>(json!([{"metadata": metadata,
+        "spec": {"persistentVolumeReclaimPolicy": "Delete"}, "status": {"phase": "Released"}}]));
+    server.on("GET /api/v1/nodes", &[json!({"items": [{"metadata": {"name": "a"}}]})]);
+    server.cache::<Node>(json!([]));
+    server.cache::<PersistentVolumeClaim>(json!([]));
+    server.cache::<StorageClass>(json!([]));
+    tokio::spawn(folders::run(server.context.clone()));
+    server.run_for(1).await;
+    assert!(server.sent("PUT").is_empty());
+    server.on("GET /api/v1/nodes", &[json!({"items": []})]);
+    server.run_for(5).await;
+    assert_eq!(server.sent("PUT")[0]["metadata"]["finalizers"], json!([]));
+}

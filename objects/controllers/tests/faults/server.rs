@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) const DEFINITIONS: &str = "GET /apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub(crate) const PODS: &str = "/api/v1/namespaces/n/pods";
 pub(crate) const LIST_PODS: &str = "GET /api/v1/namespaces/n/pods";
 pub(crate) const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 
@@ -75,6 +76,14 @@ impl ScriptedServer {
         self.context.informer::<K>().apply(Update::Restarted(objects));
     }
 
+    /// Puts an object into its cache, and serves it in the collection at `path` and by its name.
+    pub(crate) fn store<K: InformerKind>(&self, path: &str, object: &Value) {
+        let name = object["metadata"]["name"].as_str().expect("a name");
+        self.on(&format!("GET {path}/{name}"), std::slice::from_ref(object));
+        self.on(&format!("GET {path}"), &[json!({"items": [object]})]);
+        self.cache::<K>(json!([object]));
+    }
+
     /// Lets the controllers run for some virtual time.
     pub(crate) async fn run_for(&self, seconds: impl Into<f64>) {
         let stopped = self.context.shutdown.cancelled();
@@ -123,6 +132,12 @@ pub(crate) fn object(name: &str, mut fields: Value) -> Value {
     fields["metadata"] = json!({"namespace": "n", "name": name, "uid": name,
         "resourceVersion": "1", "labels": {"app": "a"}});
     fields
+}
+
+/// Returns the object with one field of its metadata set.
+pub(crate) fn with_metadata(mut object: Value, field: &str, value: impl Into<Value>) -> Value {
+    object["metadata"][field] = value.into();
+    object
 }
 
 /// Returns an object that the object `owner` of this kind controls.

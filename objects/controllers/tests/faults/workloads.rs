@@ -1,14 +1,19 @@
 //! Tests the controllers that own pods.
 
-use engram_controllers::apps::replicaset;
-use engram_controllers::batch::job;
-use k8s_openapi::api::apps::v1::ReplicaSet;
-use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::Pod;
+use engram_controllers::apps::{daemonset, replicaset};
+use engram_controllers::batch::{cronjob, job};
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, ReplicaSet};
+use k8s_openapi::api::batch::v1::{CronJob, Job};
+use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 
-use crate::server::{LIST_PODS, ScriptedServer, dependent, failure, object};
+use crate::server::{
+    LIST_PODS, LONG_AGO, ScriptedServer, dependent, failure, object, with_metadata,
+};
 
+const CRON_JOBS: &str = "/apis/batch/v1/namespaces/n/cronjobs";
+const JOBS: &str = "/apis/batch/v1/namespaces/n/jobs";
+const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/n/replicasets";
 const CREATE_POD: &str = "POST /api/v1/namespaces/n/pods";
 const PATCH_POD: &str = "PATCH /api/v1/namespaces/n/pods/p";
 const WRITE_JOB: &str = "PUT /apis/batch/v1/namespaces/n/jobs/owner/status";
@@ -123,4 +128,123 @@ async fn a_failure_stays_in_the_status_until_the_next_attempt() {
     server.run_for(4).await;
     let last = server.sent("PUT").pop().expect("a status");
     assert_eq!(last["status"]["conditions"][0]["type"], "ReplicaFailure");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_whose_adoption_is_rejected_is_replaced_only_if_it_is_gone() {
+    for code in [404, 409, 422] {
+        let server = start(json!([object("p", json!({}))]));
+        server.on(PATCH_POD, &[failure(code)]);
+        server.store::<ReplicaSet>(REPLICA_SETS, &owner());
+        server.run_for(1).await;
+        assert!(server.sent(CREATE_POD).is_empty(), "{code}");
+        server.on(LIST_PODS, &[json!({"items": []})]);
+        server.run_for(5).await;
+        assert_eq!(server.sent(CREATE_POD).len(), 1, "{code}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_that_is_too_invalid_to_be_released_is_replaced() {
+    let pod = with_metadata(dependent("p", "apps/v1", "ReplicaSet"), "labels", json!({}));
+    let server = start(json!([pod]));
+    server.on(PATCH_POD, &[failure(422)]);
+    server.cache::<ReplicaSet>(json!([owner()]));
+    server.run_for(1).await;
+    assert_eq!(server.sent(CREATE_POD).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deleted_owner_that_the_cache_still_shows_does_not_replace_its_orphans() {
+    let deleted = with_metadata(owner(), "deletionTimestamp", LONG_AGO);
+    for live in [deleted, with_metadata(owner(), "uid", "new"), failure(404)] {
+        let server = start(json!([object("p", json!({}))]));
+        server.on(&format!("GET {REPLICA_SETS}/owner"), &[live]);
+        server.cache::<ReplicaSet>(json!([owner()]));
+        server.run_for(5).await;
+        assert!(server.sent(CREATE_POD).is_empty() && server.sent(PATCH_POD).is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_set_waits_until_the_cache_shows_its_status() {
+    let server = start(json!([dependent("p", "apps/v1", "ReplicaSet")]));
+    let stored = with_metadata(owner(), "resourceVersion", "2");
+    server.on(&format!("PUT {REPLICA_SETS}/owner/status"), std::slice::from_ref(&stored));
+    server.cache::<ReplicaSet>(json!([owner()]));
+    server.run_for(1).await;
+    server.cache::<Pod>(json!([]));
+    server.run_for(10).await;
+    assert!(server.sent(CREATE_POD).is_empty());
+    server.cache::<ReplicaSet>(json!([stored]));
+    server.run_for(1).await;
+    assert_eq!(server.sent(CREATE_POD).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_daemon_set_waits_until_the_cache_shows_its_status() {
+    let (server, path) = (start(json!([])), "/apis/apps/v1/namespaces/n");
+    let stored = with_metadata(owner(), "resourceVersion", "2");
+    server.on(&format!("PUT {path}/daemonsets/owner/status"), std::slice::from_ref(&stored));
+    server.cache::<DaemonSet>(json!([owner()]));
+    server.cache::<ControllerRevision>(json!([]));
+    server.cache::<Node>(json!([]));
+    tokio::spawn(daemonset::run(server.context.clone()));
+    server.run_for(1).await;
+    let revision = server.sent(&format!("POST {path}/controllerrevisions")).remove(0);
+    let revision = with_metadata(revision, "labels", json!({"app": "a"}));
+    server.cache::<ControllerRevision>(json!([revision]));
+    server.cache::<Node>(json!([{"metadata": {"name": "a"}}]));
+    server.run_for(10).await;
+    assert!(server.sent(CREATE_POD).is_empty());
+    server.cache::<DaemonSet>(json!([stored]));
+    server.run_for(1).await;
+    assert_eq!(server.sent(CREATE_POD).len(), 1);
+}
+
+/// Starts the controller with a CronJob that is due, and whose status lists the Job `j` as active.
+fn start_cron_job(is_suspended: bool) -> ScriptedServer {
+    let server = ScriptedServer::new();
+    let spec =
+        json!({"schedule": "@yearly", "concurrencyPolicy": "Replace", "suspend": is_suspended});
+    let status = json!({"active": [{"name": "j", "uid": "j"}], "lastScheduleTime": LONG_AGO});
+    server.store::<CronJob>(CRON_JOBS, &object("owner", json!({"spec": spec, "status": status})));
+    tokio::spawn(cronjob::run(server.context.clone()));
+    server
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cron_job_replaces_no_job_whose_deletion_admission_has_denied() {
+    let (server, create) = (start_cron_job(false), format!("POST {JOBS}"));
+    server.store::<Job>(JOBS, &dependent("j", "batch/v1", "CronJob"));
+    server.on(&format!("DELETE {JOBS}/j"), &[failure(404)]);
+    server.run_for(1).await;
+    assert!(server.sent(&create).is_empty());
+    server.on(&format!("GET {JOBS}"), &[json!({"items": []})]);
+    server.run_for(5).await;
+    assert_eq!(server.sent(&create).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_of_a_cron_job_is_written_again_after_admission_has_denied_it() {
+    let server = start_cron_job(true);
+    server.cache::<Job>(json!([]));
+    server
+        .on(&format!("PUT {CRON_JOBS}/owner/status"), &[failure(404), object("owner", json!({}))]);
+    server.run_for(5).await;
+    assert_eq!(server.sent("PUT").len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cron_job_leaves_the_finished_job_of_another_namespace_alone() {
+    for (namespace, deletions) in [("n", 1), ("other", 0)] {
+        let server = start_cron_job(true);
+        let spec = json!({"suspend": true, "failedJobsHistoryLimit": 0});
+        server.cache::<CronJob>(json!([object("owner", json!({"spec": spec}))]));
+        let mut job = with_metadata(dependent("j", "batch/v1", "CronJob"), "namespace", namespace);
+        job["status"] = json!({"conditions": [{"type": "Failed", "status": "True"}]});
+        server.cache::<Job>(json!([job]));
+        server.run_for(1).await;
+        assert_eq!(server.sent("DELETE").len(), deletions, "{namespace}");
+    }
 }
