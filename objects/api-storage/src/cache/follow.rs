@@ -32,6 +32,11 @@ pub enum FollowEvent {
 }
 
 impl Cache {
+    /// Returns whether a follower has got [`FollowEvent::Stale`], and still lacks the objects.
+    pub fn has_stale_follower(&self) -> bool {
+        Arc::strong_count(&self.stale_followers) > 1
+    }
+
     /// Passes all existing objects to the callback, then every change. Never returns.
     pub async fn follow(&self, mut on_event: impl FnMut(FollowEvent)) {
         let query = WatchQuery {
@@ -40,7 +45,7 @@ impl Cache {
             with_placeholders: true,
             ..WatchQuery::default()
         };
-        let mut is_current = false;
+        let (mut is_current, mut stale) = (false, None);
         loop {
             if let Ok(mut watcher) =
                 watcher::open(&self.shared, query.clone(), Audience::Follower).await
@@ -54,6 +59,7 @@ impl Cache {
                         (WatchEvent::Bookmark { initial_events_end: true, .. }, initial) => {
                             pass_all(initial.take().unwrap_or_default(), &mut on_event);
                             is_current = true;
+                            drop(stale.take());
                         }
                         (WatchEvent::Added(object) | WatchEvent::Modified(object), _) => {
                             on_event(FollowEvent::Put(Arc::clone(object.object())));
@@ -67,6 +73,7 @@ impl Cache {
                 }
             }
             if !self.is_ready() && std::mem::take(&mut is_current) {
+                stale = Some(Arc::clone(&self.stale_followers));
                 on_event(FollowEvent::Stale);
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

@@ -74,6 +74,8 @@ use crate::storage::{Revision, Storage, StoredValue};
 pub struct Cache {
     shared: Arc<SharedCache>,
     task: tokio::task::JoinHandle<()>,
+    /// Each follower holds a clone from its `Stale` event until it has all objects again.
+    stale_followers: Arc<()>,
 }
 
 impl std::fmt::Debug for Cache {
@@ -105,7 +107,7 @@ impl Cache {
     ) -> Arc<Cache> {
         let shared = Arc::new(SharedCache::new(storage, shape, restores));
         let task = tokio::spawn(fill::run(Arc::clone(&shared)));
-        Arc::new(Cache { shared, task })
+        Arc::new(Cache { shared, task, stale_followers: Arc::default() })
     }
 
     /// Stops updating the cache and closes its watchers.

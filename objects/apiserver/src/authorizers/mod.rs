@@ -7,5 +7,5 @@ mod node;
 mod rbac;
 pub(crate) mod webhook;
 
-pub(crate) use node::NodeAuthorizer;
+pub(crate) use node::{NodeAuthorizer, confirm_verdict};
 pub(crate) use rbac::Rbac;

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::recheck::REVOKED;
 use super::state::ApiState;
+use crate::authorizers::confirm_verdict;
 
 const ONE_OF: &str = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
 
@@ -48,8 +49,10 @@ pub(super) async fn evaluate(
     let (labels, labels_fault) = parse_labels(&on["labelSelector"]);
     let version = Some(text(on, "version")).filter(|it| !it.is_empty()).unwrap_or("*");
     let details = ActionDetails { version, labels: &labels.join(",") };
+    let action = action(user, spec, &fields);
+    let verdict = async { Ok(state.authorizers.decide(&action, details).await) };
     let Verdict { is_allowed, is_denied, reason, error } =
-        state.authorizers.decide(&action(user, spec, &fields), details).await;
+        confirm_verdict(&state.registry, &action, verdict).await?;
     let faults: Vec<String> = [error, fields_fault, labels_fault].into_iter().flatten().collect();
     let mut status = json!({"allowed": is_allowed});
     if is_denied {

@@ -36,6 +36,7 @@ use super::state::ApiState;
 use super::{auditing, pages, past, proxy, streams, verbs, websocket};
 use crate::aggregation::Extension;
 use crate::audit::{AuditedBody, AuditedResponse, Record};
+use crate::authorizers::confirm_verdict;
 use crate::fairness::RequestClass;
 
 const TOO_LATE: &str = "request did not complete within the allotted timeout";
@@ -216,15 +217,17 @@ impl ApiState {
         replace_user.await.or_else(|status| self.apply_decision(Err(status), "", info, notes))
     }
 
-    /// Checks that the authorizers allow the request. *Errors*: 403; 500 if a webhook failed.
+    /// Checks that the authorizers allow the request. *Errors*: 403; 500 if a webhook failed; 503
+    /// if the rules are not loaded.
     async fn authorize(
         &self,
         info: &RequestInfo,
         notes: &mut RequestNotes,
     ) -> Result<(), Rejection> {
-        let verdict = self.authorizers.authorize(&info.attributes, notes.record.is_some()).await;
-        let (decision, reason) = match verdict {
-            Ok(verdict) => (verdict.check(&info.attributes.action()), verdict.reason),
+        let verdict = self.authorizers.authorize(&info.attributes, notes.record.is_some());
+        let action = info.attributes.action();
+        let (decision, reason) = match confirm_verdict(&self.registry, &action, verdict).await {
+            Ok(verdict) => (verdict.check(&action), verdict.reason),
             Err(status) => (Err(status), String::new()),
         };
         self.apply_decision(decision, &reason, info, notes)?;

@@ -78,3 +78,61 @@ async fn a_deleted_binding_grants_nothing_on_a_server_that_cannot_reload_binding
     storage.reject_lists(&[]);
     server.get_until(MAPS, |it| it.code == 403).await;
 }
+
+/// Selects an authorization mode. The usual token becomes a node's, and `admin` an administrator's.
+fn authorize_node_by(mode: AuthorizationMode) -> impl FnOnce(&mut Options) {
+    move |options| {
+        options.authorization = vec![mode];
+        let tokens = "secret,system:node:n,1,system:nodes\nadmin,ann,2,system:masters\n";
+        std::fs::write(options.token_file.as_ref().expect("a path"), tokens).expect("written");
+    }
+}
+
+/// Reviews whether a user in the group of nodes may read the Secret `key`. Returns the status code.
+async fn review_access(server: &TestServer, user: &str) -> u16 {
+    let review = json!({"spec": {"user": user, "groups": ["system:nodes"], "resourceAttributes":
+        {"verb": "get", "resource": "secrets", "namespace": "default", "name": "key"}}});
+    let path = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+    let headers = [("authorization", "Bearer admin"), JSON];
+    server.request_as(&headers, "POST", path, review.to_string()).await.code
+}
+
+#[tokio::test]
+async fn an_access_review_has_no_result_until_the_rules_are_loaded() {
+    let storage = Breakable::new();
+    storage.reject_lists(&["/rolebindings/"]);
+    let by_roles = authorize_node_by(AuthorizationMode::Rbac);
+    let server = TestServer::start(Arc::clone(&storage), by_roles).await;
+    assert_eq!(review_access(&server, "joe").await, 503);
+    storage.reject_lists(&[]);
+    server.get_until(MAPS, |it| it.code == 403).await;
+    assert_eq!(review_access(&server, "joe").await, 201);
+}
+
+#[tokio::test]
+async fn a_node_is_not_forbidden_the_secret_of_its_pod_while_pods_cannot_be_reloaded() {
+    let storage = Breakable::new();
+    let other = TestServer::with_storage(storage.without_faults(), |_| {}).await;
+    let by_pods = authorize_node_by(AuthorizationMode::Node);
+    let server = TestServer::with_storage(Arc::clone(&storage), by_pods).await;
+    let [accounts, pods, secrets, secret] = ["serviceaccounts", "pods", "secrets", "secrets/key"]
+        .map(|it| format!("/api/v1/namespaces/default/{it}"));
+    other.post(&accounts, &json!({"metadata": {"name": "default"}})).await;
+    other.post(&secrets, &json!({"metadata": {"name": "key"}})).await;
+    let pod = json!({"metadata": {"generateName": "p"}, "spec": {"nodeName": "n",
+        "imagePullSecrets": [{"name": "key"}], "containers": [{"name": "c", "image": "i"}]}});
+    assert_eq!(other.post(&pods, &pod).await.code, 201);
+    server.get_until(&secret, |it| it.code == 200).await;
+    miss_change(&storage, &["/pods/"], other.post(&pods, &pod)).await;
+    server.get_until(&secret, |it| it.code != 200).await;
+    assert_eq!(server.get(&secret).await.code, 503);
+    assert_eq!(review_access(&server, "system:node:n").await, 503);
+    assert_eq!(review_access(&server, "joe").await, 201);
+    for unrelated in [secrets.as_str(), "/api/v1/nodes/other"] {
+        assert_eq!(server.get(unrelated).await.code, 403, "{unrelated}");
+    }
+    storage.reject_lists(&[]);
+    server.get_until(&secret, |it| it.code != 503).await;
+    assert_eq!(server.get(&secret).await.code, 200);
+    server.get_until(&format!("{secrets}/other"), |it| it.code == 403).await;
+}

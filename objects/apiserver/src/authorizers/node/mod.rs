@@ -14,9 +14,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use api_base::access::action::{ActedOn, Action, ActionObject};
-use api_base::access::authz::{Authorizer, KnownRules};
+use api_base::access::authz::{Authorizer, KnownRules, Verdict};
 use api_base::access::rule::PolicyRule;
 use api_base::access::user::{User, node_of};
+use api_base::status::Status;
 use api_storage::cache::{FollowEvent, Object, find_member};
 use async_trait::async_trait;
 use parking_lot::RwLock;
@@ -99,6 +100,7 @@ impl NodeAuthorizer {
             }
             FollowEvent::Gone(object) => self.relations.write().remove(&key(&object)),
             // The authorizer stays synced, because the requests of all users wait for that.
+            // `confirm_verdict` keeps the missing relations from causing a denial.
             FollowEvent::Stale => self.relations.write().clear(resource),
         }
     }
@@ -240,6 +242,37 @@ impl NodeAuthorizer {
             _ => Err(format!("nodes may not {verb} podcertificaterequests").into()),
         }
     }
+}
+
+/// Awaits the authorizers' verdict on an action.
+///
+/// *Errors*: 503 if a node was not allowed an object whose relation to it is unknown.
+pub(crate) async fn confirm_verdict(
+    registry: &Registry,
+    action: &Action<'_>,
+    verdict: impl Future<Output = Result<Verdict, Status>>,
+) -> Result<Verdict, Status> {
+    // The relations can be lost or reloaded while the authorizers decide.
+    let was_unknown = is_relation_unknown(registry, action);
+    let verdict = verdict.await?;
+    if verdict.is_allowed || !(was_unknown || is_relation_unknown(registry, action)) {
+        return Ok(verdict);
+    }
+    Err(Status::unavailable("this server has not loaded the objects that give a node its access"))
+}
+
+fn is_relation_unknown(registry: &Registry, action: &Action<'_>) -> bool {
+    let ActionObject::Resource(on) = action.object else { return false };
+    let is_source = |plural: &str| match on.resource {
+        "secrets" | "persistentvolumes" => matches!(plural, "pods" | "persistentvolumes"),
+        named if NAMED.contains(&named) => plural == "pods",
+        other => plural == other,
+    };
+    let sources = FOLLOWED.into_iter().filter(|(_, plural)| is_source(plural));
+    let mut sources = sources.filter_map(|(group, plural)| registry.resource(group, "v1", plural));
+    node_of(action.user).is_some()
+        && !on.name.is_empty()
+        && sources.any(|it| registry.cache(&it).has_stale_follower())
 }
 
 /// Returns whether the request's field selector restricts it to the objects of this node.
