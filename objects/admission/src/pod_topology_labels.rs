@@ -3,9 +3,10 @@
 
 use api_base::status::Status;
 use api_base::validation::edit::{ensure_object, set};
-use api_storage::cache::{ListQuery, Object};
+use api_storage::cache::Object;
 use async_trait::async_trait;
 use registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin};
+use registry::errors::from_cache_error;
 use schema::Value;
 
 use super::NODES;
@@ -38,15 +39,11 @@ impl Plugin for PodTopologyLabels {
         } else {
             return Ok(());
         };
-        let Some(name) = node.as_str() else { return Ok(()) };
-        let node = match cluster.try_peek(NODES, "", name) {
-            Ok(node) => node,
-            Err(_) => {
-                let query = ListQuery { name: Some(name.to_owned()), ..ListQuery::default() };
-                cluster.list(NODES, query).await?.pop()
-            }
+        let (Some(name), Some(nodes)) = (node.as_str(), cluster.resource(NODES)) else {
+            return Ok(());
         };
-        if let Some(node) = node {
+        let node = cluster.cache(&nodes).get(None, name, Some("0")).await;
+        if let Some(node) = node.map_err(|error| from_cache_error(&nodes, "get", error))? {
             copy_labels(&node, object);
         }
         Ok(())

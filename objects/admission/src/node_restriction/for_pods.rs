@@ -71,7 +71,7 @@ impl RequestingNode<'_> {
             [one] => one.as_str().unwrap_or_default(),
             _ => return Err("node may only request 0 or 1 audiences".to_owned().into()),
         };
-        let mut missing = Vec::new();
+        let (mut missing, mut unknown) = (Vec::new(), None);
         for volume in list(&pod["spec"], "volumes") {
             let mut tokens = list(&volume["projected"], "sources")
                 .map(|source| &source["serviceAccountToken"])
@@ -82,9 +82,13 @@ impl RequestingNode<'_> {
             match self.driver_requests_audience(pod, volume, audience) {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
+                Err(NodeRejection::Other(status)) if status.code != 404 => unknown = Some(status),
                 Err(NodeRejection::Other(status)) => missing.push(status.message),
                 Err(NodeRejection::Forbidden(reason)) => missing.push(reason),
             }
+        }
+        if let Some(status) = unknown {
+            return Err(NodeRejection::Other(status));
         }
         let (user, account) = (&self.request.context.user.name, &self.request.target.name);
         if let Some(missing) = aggregated(missing) {
