@@ -82,7 +82,7 @@ pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, Stat
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};
 pub use served_resource::{BodyType, ServedResource};
 pub use serving::{ClusterPolicy, RegistryError, RegistryOptions};
-pub use validate::WARNINGS_MAX;
+pub use validate::{WARNINGS_MAX, add_warnings};
 
 /// The implementation of all API resources on top of one storage. `serving` creates it, and `verbs`
 /// has its entry points.

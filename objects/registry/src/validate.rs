@@ -13,6 +13,13 @@ use super::{Registry, object, quantities};
 /// hold.
 pub const WARNINGS_MAX: usize = 1000;
 
+/// Appends warnings until there are [`WARNINGS_MAX`]. Use this function for the items of a list,
+/// because a warning can be a hundred times as long as its item.
+pub fn add_warnings(warnings: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
+    let room = WARNINGS_MAX.saturating_sub(warnings.len());
+    warnings.extend(more.into_iter().take(room));
+}
+
 impl Registry {
     /// Validates a prepared object, first on its own and then with the kind's behaviour, and adds
     /// the kind's warnings to the request.

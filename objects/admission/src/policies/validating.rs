@@ -15,7 +15,7 @@ use serde_json::json;
 
 use super::metrics::{CheckFailure, PolicyMetrics, check_labels};
 use super::selection::{Invocation, PolicyDenial, PolicySelection, PolicySource, StaticPolicy};
-use super::validation::{PolicyFindings, PolicyViolation, validate};
+use super::validation::{KEPT_BYTES_MAX, PolicyFindings, PolicyViolation, validate};
 use crate::request::view::RequestView;
 use crate::request::{AdmissionRequest, truncate_warnings};
 use crate::static_manifests::StaticSource;
@@ -24,7 +24,6 @@ use crate::static_manifests::StaticSource;
 /// that list.
 const VIOLATIONS: &str = "validation.policy.admission.k8s.io/validation_failure";
 const VIOLATIONS_MAX: usize = 50;
-const WARNING_BYTES_MAX: usize = 1 << 20;
 
 /// The ValidatingAdmissionPolicy admission plugin.
 #[derive(Debug)]
@@ -158,7 +157,7 @@ impl Enforcement {
         match action {
             // The response has only the first denial and the first warnings.
             "Deny" if !self.denials.is_empty() => {}
-            "Warn" if self.warning_bytes >= WARNING_BYTES_MAX => {}
+            "Warn" if self.warning_bytes >= KEPT_BYTES_MAX => {}
             "Deny" => self.denials.push(invocation.denial(message.clone(), *reason)),
             "Warn" => {
                 let warning = format!(
@@ -211,5 +210,36 @@ impl Enforcement {
             denial_message,
             "",
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use api_storage::storage::MemoryStorage;
+    use registry::{Registry, RegistryOptions};
+
+    use super::*;
+    use crate::policies::policy::{AdmissionPolicy, PolicyBinding};
+
+    #[tokio::test]
+    async fn violations_are_not_collected_beyond_the_limit_of_their_action() {
+        let (storage, options) = (Arc::new(MemoryStorage::new()), RegistryOptions::default());
+        let registry = Registry::new(resources::KINDS, storage, options).expect("valid");
+        let invocation = Invocation {
+            policy: Arc::new(AdmissionPolicy::read(&Value::Null)),
+            binding: Arc::new(PolicyBinding::read(&Value::Null)),
+            resource: registry.resource("", "v1", "pods").expect("served"),
+            params: Value::Null,
+        };
+        let message = "x".repeat(KEPT_BYTES_MAX / 16);
+        let violation = PolicyViolation { index: 0, message, reason: Reason::Invalid, error: None };
+        let mut enforcement = Enforcement::default();
+        for action in ["Deny", "Warn", "Audit"].repeat(100) {
+            enforcement.add(action, &invocation, &violation);
+        }
+        let Enforcement { denials, warnings, audited, .. } = enforcement;
+        assert_eq!((denials.len(), warnings.len(), audited.len()), (1, 16, VIOLATIONS_MAX));
     }
 }

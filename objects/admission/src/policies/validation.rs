@@ -10,6 +10,8 @@ use crate::request::view::RequestView;
 
 /// The maximum length of an audit annotation value. Longer values are truncated.
 const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
+/// The total size of the messages to keep, which is more than a response or an audit event shows.
+pub(super) const KEPT_BYTES_MAX: usize = 1 << 20;
 
 /// The result of evaluating a policy against a request.
 #[derive(Default)]
@@ -69,8 +71,8 @@ fn evaluate_validations<'a>(
     let results = results.collect::<Result<Vec<_>, _>>()?;
     // Compat: the message expressions of validations that pass also count against the cost budget.
     let mut evaluator = Evaluator::new(values, &policy.variables, evaluator.budget());
-    let messages: Result<Vec<_>, _> =
-        rules.iter().map(|rule| evaluate_message(rule, &mut evaluator)).collect();
+    let violated = results.iter().map(|it| it.as_ref().is_ok_and(|it| it.as_bool() != Some(true)));
+    let messages = evaluate_messages(rules.iter().zip(violated), &mut evaluator);
     let mut violations = Vec::new();
     for (index, (rule, result)) in rules.iter().zip(results).enumerate() {
         violations.push(match (result, &messages) {
@@ -89,6 +91,22 @@ fn evaluate_validations<'a>(
         });
     }
     Ok(violations)
+}
+
+/// Evaluates the message of each rule, which is paired with whether it is violated. Keeps only the
+/// messages of the first violations, because a short expression can yield a long message.
+fn evaluate_messages<'a>(
+    rules: impl Iterator<Item = (&'a PolicyValidation, bool)>,
+    evaluator: &mut Evaluator<'a>,
+) -> Result<Vec<Option<String>>, BudgetExceeded> {
+    let (mut messages, mut bytes) = (Vec::new(), 0);
+    for (rule, is_violated) in rules {
+        let is_kept = is_violated && bytes < KEPT_BYTES_MAX;
+        let message = evaluate_message(rule, evaluator)?.filter(|_| is_kept);
+        bytes += message.as_ref().map_or(0, String::len);
+        messages.push(message);
+    }
+    Ok(messages)
 }
 
 /// Returns the value of a rule's `messageExpression`, if that value is a single short line.
@@ -121,4 +139,30 @@ fn evaluate_annotations<'a>(
         }
     }
     Ok(annotations)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_messages_of_the_first_violations_are_kept() {
+        let rule = json!({"expression": "false", "messageExpression": "string(object.text)"});
+        let policy = AdmissionPolicy::read(&json!({"spec": {"validations": [rule]}}));
+        let (object, null) = (&json!({"text": "x".repeat(4096)}), &json!(null));
+        let values = RequestValues {
+            object,
+            old_object: null,
+            request: null,
+            params: null,
+            namespace: null,
+        };
+        let mut evaluator = Evaluator::new(values, &policy.variables, OBJECT_COST_MAX);
+        let rules = (0..1000).map(|index| (&policy.validations[0], index >= 500));
+        let messages = evaluate_messages(rules, &mut evaluator).expect("within the budget");
+        assert_eq!(messages.iter().flatten().count(), KEPT_BYTES_MAX / 4096);
+        assert_eq!(messages.iter().position(Option::is_some), Some(500));
+    }
 }

@@ -1,5 +1,7 @@
 //! The hooks and rules that all custom resources share.
 
+use std::collections::BTreeSet;
+
 use schema::Value;
 use values::formats;
 use values::quote::quoted;
@@ -7,6 +9,7 @@ use values::quote::quoted;
 use crate::kind::{Hooks, Kind, NAMED};
 use crate::object;
 use crate::rules::{Generation, ResourceRule, StatusMetadata};
+use crate::validate::WARNINGS_MAX;
 
 /// The kind definition for custom resources without a status subresource, for which `status` is an
 /// ordinary field.
@@ -35,12 +38,13 @@ pub(crate) static CUSTOM_WITH_STATUS: Kind = Kind {
 /// built-in kinds are only warnings for custom resources.
 fn finalizer_warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
     const KNOWN: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
-    let before = old.map(object::finalizers).unwrap_or_default();
-    let mut added = object::finalizers(new);
-    added.retain(|name| !before.contains(name));
-    added.sort_unstable();
+    let before = BTreeSet::from_iter(old.into_iter().flat_map(object::finalizers));
+    let now = BTreeSet::from_iter(object::finalizers(new));
     let mut warnings = Vec::new();
-    for name in added {
+    for &name in now.difference(&before) {
+        if warnings.len() >= WARNINGS_MAX {
+            break;
+        }
         let mut warn = |message: &str| {
             warnings.push(format!("metadata.finalizers: {}: {message}", quoted(name)));
         };
@@ -55,4 +59,17 @@ fn finalizer_warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
         ));
     }
     warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_about_finalizers_end_at_the_limit() {
+        let names = Vec::from_iter((0..2 * WARNINGS_MAX).map(|it| it.to_string()));
+        let object = serde_json::json!({"metadata": {"finalizers": names}});
+        assert_eq!(finalizer_warnings(&object, None).len(), WARNINGS_MAX);
+        assert!(finalizer_warnings(&object, Some(&object)).is_empty());
+    }
 }

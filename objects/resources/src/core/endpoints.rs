@@ -7,6 +7,7 @@ use api_base::validation::at::At;
 use api_base::validation::edit::{each, fill_zero};
 use api_base::validation::metadata::NameRule;
 use api_base::validation::{checks, ip};
+use registry::add_warnings;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::ResourceRule;
 use schema::Value;
@@ -48,7 +49,9 @@ fn warnings(endpoints: &At) -> Vec<String> {
     let manager = endpoints.at("metadata.labels").key("endpoints.kubernetes.io/managed-by").text();
     for subset in endpoints.at("subsets").items().filter(|_| manager != "endpoint-controller") {
         for list in ["addresses", "notReadyAddresses"] {
-            warnings.extend(subset.at(list).items().filter_map(|it| ip::warning(&it.at("ip"))));
+            let addresses = subset.at(list);
+            let found = addresses.items().filter_map(|it| ip::warning(&it.at("ip")));
+            add_warnings(&mut warnings, found);
         }
     }
     warnings

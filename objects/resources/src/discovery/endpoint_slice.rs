@@ -9,6 +9,7 @@ use api_base::validation::at::At;
 use api_base::validation::edit::{self, each, fill};
 use api_base::validation::metadata::NameRule;
 use api_base::validation::{checks, ip};
+use registry::add_warnings;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::{Generation, ResourceRule};
 use schema::Value;
@@ -76,7 +77,8 @@ fn warnings(slice: &Value, old: Option<&Value>) -> Vec<String> {
     let manager = slice.at("metadata.labels").key("endpointslice.kubernetes.io/managed-by").text();
     if !CONTROLLERS.contains(&manager) {
         for endpoint in slice.at("endpoints").items() {
-            warnings.extend(endpoint.at("addresses").items().filter_map(|it| ip::warning(&it)));
+            let addresses = endpoint.at("addresses");
+            add_warnings(&mut warnings, addresses.items().filter_map(|it| ip::warning(&it)));
         }
     }
     warnings

@@ -49,7 +49,11 @@ fn warnings(ingress: &Value, old: Option<&Value>) -> Vec<String> {
 fn status_warnings(ingress: &At) -> Vec<String> {
     // Compat: the path in the warning omits `ip`.
     let entries = ingress.at("status.loadBalancer.ingress");
-    entries.items().filter_map(|entry| ip::warning(&entry.with(entry.at("ip").value))).collect()
+    entries
+        .items()
+        .filter_map(|entry| ip::warning(&entry.with(entry.at("ip").value)))
+        .take(registry::WARNINGS_MAX)
+        .collect()
 }
 
 fn validate_status(new: &At, old: &At, errors: &mut FieldErrors) {

@@ -9,6 +9,7 @@ use api_base::validation::at::At;
 use api_base::validation::edit::{each, ensure_object, fill, is_zero, set};
 use api_base::validation::metadata::NameRule;
 use api_base::validation::{checks, ip};
+use registry::add_warnings;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::{Generation, ResourceRule};
 use schema::Value;
@@ -71,7 +72,7 @@ fn each_network<'v>(spec: &At<'_, 'v>, mut visit: impl FnMut(&At<'_, 'v>)) {
 fn warnings(policy: &Value, _: Option<&Value>) -> Vec<String> {
     let mut warnings = Vec::new();
     each_network(&At::root(policy).at("spec"), |network| {
-        warnings.extend(ip::network_warnings(network))
+        add_warnings(&mut warnings, ip::network_warnings(network))
     });
     warnings
 }

@@ -9,6 +9,7 @@ use std::cell::LazyCell;
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
 use api_base::validation::edit;
+use registry::add_warnings;
 use schema::Value;
 use serde_json::json;
 
@@ -76,7 +77,7 @@ pub(super) fn warnings(pod: &At) -> Vec<String> {
                 && annotation_to_field(annotation.text()).as_ref() == pod_profile;
             if annotation.is_set() && !repeats {
                 let message = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
-                warnings.push(format!("{}: {message}", annotation.path()));
+                add_warnings(&mut warnings, [format!("{}: {message}", annotation.path())]);
             }
         }
     }

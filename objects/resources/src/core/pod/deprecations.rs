@@ -1,6 +1,7 @@
 //! Warnings about pod fields that are deprecated or have no effect.
 
 use api_base::validation::at::At;
+use registry::add_warnings;
 use values::formats;
 
 use crate::core::node;
@@ -125,6 +126,6 @@ pub(super) fn warn_pod_affinity(spec: &At, warnings: &mut Vec<String>) {
 pub(super) fn warn_null_selector(term: &At, warnings: &mut Vec<String>) {
     let selector = term.at("labelSelector");
     if !selector.is_set() {
-        warnings.push(format!("{}: {NULL_SELECTOR_WARNING}", selector.path()));
+        add_warnings(warnings, [format!("{}: {NULL_SELECTOR_WARNING}", selector.path())]);
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use api_base::validation::at::At;
 use api_base::validation::{edit, ip};
+use registry::add_warnings;
 use schema::Value;
 use values::formats;
 
@@ -63,7 +64,7 @@ fn add_pod_warnings(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
     warn_duplicates(&spec.at("hostAliases"), "ip", warnings);
     warn_duplicates(&spec.at("imagePullSecrets"), "name", warnings);
     for secret in spec.at("imagePullSecrets").items().filter(|it| it.at("name").is_empty()) {
-        warnings.push(format!("{}: invalid empty name \"\"", secret.at("name").path()));
+        add_warnings(warnings, [format!("{}: invalid empty name \"\"", secret.at("name").path())]);
     }
     for name in ["memory", "ephemeral-storage"] {
         amounts::warn_fractional_bytes(&spec.at("overhead").key(name), warnings);
@@ -85,10 +86,10 @@ fn add_pod_warnings(pod: &At, is_template: bool, warnings: &mut Vec<String>) {
     }
     deprecations::warn_pod_affinity(spec, warnings);
     for server in spec.at("dnsConfig.nameservers").items() {
-        warnings.extend(ip::warning(&server));
+        add_warnings(warnings, ip::warning(&server));
     }
     for alias in spec.at("hostAliases").items() {
-        warnings.extend(ip::warning(&alias.at("ip")));
+        add_warnings(warnings, ip::warning(&alias.at("ip")));
     }
 }
 
@@ -96,7 +97,8 @@ fn warn_volumes(spec: &At, warnings: &mut Vec<String>) {
     for volume in spec.at("volumes").items() {
         for (source, reported_field, message) in deprecations::DEPRECATED_SOURCES {
             if volume.has(source) {
-                warnings.push(format!("{}: {message}", volume.reported_as(reported_field).path()));
+                let warning = format!("{}: {message}", volume.reported_as(reported_field).path());
+                add_warnings(warnings, [warning]);
             }
         }
         persistent_volume_claim::add_claim_spec_warnings(
@@ -129,7 +131,8 @@ fn warn_duplicates(list: &At, field: &'static str, warnings: &mut Vec<String>) {
     for item in list.items() {
         let text = item.text_of(field);
         if !seen.insert(text) {
-            warnings.push(format!("{}: duplicate {field} \"{text}\"", item.at(field).path()));
+            let warning = format!("{}: duplicate {field} \"{text}\"", item.at(field).path());
+            add_warnings(warnings, [warning]);
         }
     }
 }
@@ -161,11 +164,12 @@ fn warn_hidden_variables(container: &At, warnings: &mut Vec<String>) {
         let reference = format!("$({name})");
         let hides = variable.has("valueFrom") || value == reference || !value.contains(&reference);
         if !seen.insert(name) && hides {
-            warnings.push(format!(
+            let warning = format!(
                 "{}: hides previous definition of \"{name}\", which may be dropped when using \
                  apply",
                 variable.path()
-            ));
+            );
+            add_warnings(warnings, [warning]);
         }
     }
 }
@@ -193,11 +197,12 @@ fn warn_ports(spec: &At, warnings: &mut Vec<String>) {
             };
             if !this.host.1.is_empty() && this.host.0 == 0 {
                 // Compat: the port is formatted as Go prints it.
-                warnings.push(format!(
+                let warning = format!(
                     "{}: hostIP set without hostPort: {{Name:{} HostPort:0 ContainerPort:{} \
                      Protocol:{} HostIP:{}}}",
                     this.path, this.name, this.inside.0, this.inside.1, this.host.1
-                ));
+                );
+                add_warnings(warnings, [warning]);
             }
             let seen = by_number.entry(this.inside.clone()).or_default();
             for other in seen.iter() {
@@ -220,11 +225,12 @@ fn warn_ports(spec: &At, warnings: &mut Vec<String>) {
                     .push(format!("{}: {problem} port definition with {}", this.path, other.path));
             }
             if let Some(first) = path_by_name.get(&this.name) {
-                names.push(format!(
+                let warning = format!(
                     "{}: duplicate port name \"{}\" with {first}, services and probes that select \
                      ports by name will use {first}",
                     this.path, this.name
-                ));
+                );
+                add_warnings(&mut names, [warning]);
             } else if !this.name.is_empty() {
                 path_by_name.insert(this.name.clone(), this.path.clone());
             }

@@ -39,7 +39,11 @@ pub(crate) const KIND: Kind = Kind {
         warnings,
         status_warnings: |service| {
             let ingress = service.at("status.loadBalancer.ingress");
-            ingress.items().filter_map(|it| ip::warning(&it.with(it.at("ip").value))).collect()
+            ingress
+                .items()
+                .filter_map(|it| ip::warning(&it.with(it.at("ip").value)))
+                .take(registry::WARNINGS_MAX)
+                .collect()
         },
         create: validation::validate,
         update: |new, old, errors| {
@@ -206,6 +210,7 @@ fn warnings(new: &Value, _: Option<&Value>) -> Vec<String> {
     messages
         .chain(of_addresses)
         .chain(ranges.items().flat_map(|it| ip::network_warnings(&it)))
+        .take(registry::WARNINGS_MAX)
         .collect()
 }
 
