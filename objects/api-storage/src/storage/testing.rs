@@ -1,7 +1,7 @@
 //! A storage with fault injection, for this crate's tests.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -46,6 +46,10 @@ pub struct Breakable {
     silent: AtomicBool,
     /// The fault for the next write; later writes work normally.
     lose: Mutex<Option<LostWrite>>,
+    /// The number of writes after which the store rejects all writes as overloaded.
+    writes_left: AtomicUsize,
+    /// While set, neither a key nor the current revision can be read.
+    unreadable: AtomicBool,
     /// The key prefix of the next write to pause.
     pause: Mutex<Option<(String, PausedWrite)>>,
 }
@@ -61,6 +65,8 @@ impl Breakable {
             hold: watch::Sender::new(false),
             silent: AtomicBool::new(false),
             lose: Mutex::new(None),
+            writes_left: AtomicUsize::new(usize::MAX),
+            unreadable: AtomicBool::new(false),
             pause: Mutex::new(None),
         })
     }
@@ -78,6 +84,16 @@ impl Breakable {
     /// Sets the key prefixes whose newest state cannot be listed.
     pub fn reject_lists(&self, prefixes: &'static [&'static str]) {
         *self.unlistable.lock() = prefixes;
+    }
+
+    /// Sets whether reads of a key and of the current revision are rejected.
+    pub fn reject_reads(&self, reject: bool) {
+        self.unreadable.store(reject, Ordering::Relaxed);
+    }
+
+    /// Accepts `count` more writes, and rejects later writes as an overloaded store does.
+    pub fn reject_writes_after(&self, count: usize) {
+        self.writes_left.store(count, Ordering::Relaxed);
     }
 
     /// Returns the same data without any fault, as another server sees it.
@@ -122,6 +138,13 @@ impl Breakable {
         request.await
     }
 
+    fn check_read(&self) -> Result<(), StorageError> {
+        if self.unreadable.load(Ordering::Relaxed) {
+            return Err(StorageError::unavailable("refused on purpose"));
+        }
+        Ok(())
+    }
+
     /// Runs a write, injecting the pending fault if there is one.
     async fn write(
         &self,
@@ -136,6 +159,10 @@ impl Breakable {
             drop(paused.send(resume));
             resumed.await.ok();
         }
+        if self.writes_left.load(Ordering::Relaxed) == 0 {
+            return Err(StorageError::Overloaded { reason: "refused on purpose".into() });
+        }
+        self.writes_left.fetch_sub(1, Ordering::Relaxed);
         let lost = self.lose.lock().take();
         match lost {
             None => return write.await,
@@ -151,6 +178,7 @@ impl Breakable {
 #[async_trait]
 impl Storage for Breakable {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
+        self.check_read()?;
         self.memory.get(key).await
     }
 
@@ -211,6 +239,7 @@ impl Storage for Breakable {
     }
 
     async fn current_revision(&self) -> Result<Revision, StorageError> {
+        self.check_read()?;
         self.memory.current_revision().await
     }
 

@@ -97,3 +97,17 @@ async fn slow_server_does_not_remove_a_newer_server_from_the_endpoint_slice() {
     let slow = storage.interrupt("/services/endpoints/", announce_host(&api.registry, 8), add);
     assert_eq!(slow.await.expect_err("its list is outdated").code, 409);
 }
+
+#[tokio::test]
+async fn running_server_keeps_the_endpoints_when_all_keys_have_expired() {
+    let (storage, api, _) = Api::pair().await;
+    let (own, key) = ([192, 0, 2, 7].into(), "/masterleases/192.0.2.7");
+    announce(&api.registry, own, 6443).await.expect("announced");
+    let expire = async {
+        let stored = storage.get(key).await.expect("read").stored.expect("it exists");
+        storage.delete_if(key, stored.revision).await.expect("deleted");
+    };
+    let renewed = storage.interrupt(key, announce(&api.registry, own, 6443), expire).await;
+    assert_eq!(endpoint_ips(&api).await, ["192.0.2.7"]);
+    assert_eq!(renewed.expect_err("no server is known").code, 503);
+}

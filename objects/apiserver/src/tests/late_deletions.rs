@@ -1,11 +1,12 @@
 //! Tests that the server deletes or releases only what it has examined.
 
+use api_storage::storage::Revision;
 use registry::system_objects::{SystemObjects, SystemWrite};
 
 use super::parents::replace_team;
 use super::*;
 use crate::controllers::identity_lease::delete_expired;
-use crate::controllers::service_leaks::UnusedPorts;
+use crate::controllers::service_leaks::{UnusedAddresses, UnusedPorts};
 
 #[tokio::test]
 async fn update_from_a_stale_cache_does_not_release_the_address_of_a_live_service() {
@@ -109,4 +110,44 @@ async fn identity_lease_that_was_just_renewed_is_not_collected() {
     storage.interrupt("/", delete_expired(&api.registry, &leases, ""), renew).await.expect("done");
     assert!(storage.get("/leases/kube-system/a").await.expect("read").stored.is_some());
     assert!(storage.get("/leases/kube-system/b").await.expect("read").stored.is_none());
+}
+
+#[tokio::test]
+async fn deletion_invites_a_retry_only_until_it_has_changed_something() {
+    let (storage, api, _) = Api::pair().await;
+    api.create("pods", pod("p")).await.expect("created");
+    for name in ["a", "b"] {
+        api.create("configmaps", named(name)).await.expect("created");
+    }
+    for (writes, delay) in [(0, 1), (1, 0)] {
+        storage.reject_writes_after(writes);
+        let of_pod = api.delete("pods p", DeleteOptions::default()).await;
+        storage.reject_writes_after(writes);
+        let failures = [of_pod, api.delete_all("configmaps").await].map(|result| {
+            let status = result.expect_err("it needs two writes");
+            (status.code, status.details.map_or(0, |it| it.retry_after_seconds))
+        });
+        assert_eq!(failures, [(429, delay); 2], "after {writes} writes");
+    }
+}
+
+#[tokio::test]
+async fn wait_for_a_leaked_allocation_starts_over_after_an_outage() {
+    let (storage, api, _) = Api::pair().await;
+    let created = api.create("services", service("a", "NodePort")).await.expect("created");
+    let key = "/services/specs/default/a";
+    storage.delete_if(key, Revision(revision(&created))).await.expect("deleted");
+    assert!(api.sync("services").await.is_empty());
+    api.sync("networking.k8s.io/ipaddresses").await;
+    let (mut addresses, mut ports) = (UnusedAddresses::default(), UnusedPorts::default());
+    let before = storage.current_revision().await.expect("read").0;
+    let mut freed = Vec::new();
+    for is_down in [false, true, false, false, false] {
+        storage.reject_reads(is_down);
+        addresses.pass(&api.registry).await.ok();
+        ports.pass(&api.registry).await.ok();
+        storage.reject_reads(false);
+        freed.push(storage.current_revision().await.expect("read").0 - before);
+    }
+    assert_eq!(freed, [0, 0, 0, 0, 2]);
 }

@@ -25,7 +25,9 @@ mod signing;
 mod stored;
 mod subresources;
 mod unknown_outcomes;
+mod unloaded_caches;
 mod unreadable;
+mod warnings;
 mod writes;
 
 use std::sync::Arc;

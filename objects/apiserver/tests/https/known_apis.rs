@@ -91,3 +91,17 @@ async fn the_api_of_an_unreadable_definition_is_unavailable_until_the_definition
     server.request("DELETE", &format!("{DEFINITIONS}/tabs.example.com"), &[], "").await;
     assert_code(&server, 404, &[TAB, "/apis/example.com/v1", "/apis/example.com"]).await;
 }
+
+#[tokio::test]
+async fn the_availability_of_an_extension_is_unknown_while_its_service_cannot_be_read() {
+    let storage = Arc::new(MemoryStorage::new());
+    let server = TestServer::with_storage(Arc::clone(&storage), |_| {}).await;
+    let key = "/services/specs/default/absent";
+    storage.create(key, "garbage".into(), None).await.expect("written");
+    define_apis(&server).await;
+    let path = "/apis/apiregistration.k8s.io/v1/apiservices/v1.extension.example";
+    server.get_until(path, |it| it.json()["status"]["conditions"][0].is_object()).await;
+    let condition = &server.get(path).await.json()["status"]["conditions"][0];
+    assert_eq!(condition["reason"], "ServiceAccessError");
+    assert_eq!(condition["status"], "Unknown");
+}
