@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow};
 use controllers::joining::ClusterApi;
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::roster::{Roster, RosterEntry};
 use crate::cluster::context::{ServerContext, StartStage};
 use crate::cluster::folder::{LocalServer, ServerState};
-use crate::cluster::management::CONNECT_TIMEOUT;
+use crate::cluster::management::{CONNECT_TIMEOUT, CallError};
 use crate::cluster::settings::ServerRecord;
 use crate::cluster::{keys, probe};
 use crate::controllers::health::describe_faults;
@@ -22,7 +22,6 @@ const BACKUP_GAP_MAX: Duration = Duration::from_secs(30);
 
 /// The management call that returns a [`ServerReport`].
 pub(crate) const CALL: &str = "v1/report";
-const AWAITS_REPAIR: &str = "it waits for a repair";
 
 /// The state of a running server.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -64,7 +63,7 @@ pub(crate) struct ServerReport {
 pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
     let repair = context.repair.borrow().clone();
     if let RepairProgress::Waiting(details) = repair {
-        bail!("{AWAITS_REPAIR} ({details})");
+        return Err(CallError::for_repair(&details).into());
     }
     let member = context.member.get().context("it is still opening its data")?;
     let (folder, leadership) = (&context.local.folder.0, member.leadership());
@@ -177,6 +176,7 @@ pub(super) struct Contact {
     pub(super) reply: Result<ServerReport, String>,
     /// Whether this very server runs, even if it cannot be authenticated.
     pub(super) is_running: bool,
+    awaits_repair: bool,
     /// How far the server's clock is ahead of this machine's.
     pub(super) clock_skew_s: i64,
 }
@@ -196,6 +196,9 @@ impl Contact {
         };
         Self {
             server,
+            awaits_repair: reply
+                .as_ref()
+                .is_err_and(|it| it.downcast_ref().is_some_and(CallError::awaits_repair)),
             reply: reply.map_err(|it| it.root_cause().to_string()),
             is_running,
             clock_skew_s,
@@ -212,11 +215,8 @@ impl Contact {
     }
 
     /// Returns whether the server runs, and has data with which it can be part of a quorum.
-    ///
-    /// Servers of 0.3.0 send and expect this cause only as text. With any other text the server
-    /// counts as a survivor, which prevents a recovery.
     pub(super) fn has_survived(&self) -> bool {
-        self.is_running && !self.reply.as_ref().is_err_and(|cause| cause.starts_with(AWAITS_REPAIR))
+        self.is_running && !self.awaits_repair
     }
 
     /// Returns whether the server is part of a quorum, and serves clients.

@@ -29,6 +29,8 @@ const MESSAGE_BYTES_MAX: u32 = 4 << 20;
 /// The timeout for a TCP connection, and for the TLS handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The start of a message that 0.3.0 both sends and looks for, so it must not change.
+const AWAITS_REPAIR: &str = "it waits for a repair";
 
 #[derive(Serialize, Deserialize)]
 struct CallRequest {
@@ -50,6 +52,34 @@ pub(crate) struct CallError {
     message: String,
     /// Whether repeating the call cannot help.
     pub(crate) is_final: bool,
+    /// Whether the server has no data until it is repaired. Servers of 0.3.0 omit this field.
+    awaits_repair: Option<bool>,
+}
+
+impl CallError {
+    /// Returns the error of a server that has no data until it is repaired.
+    pub(crate) fn for_repair(details: &str) -> Self {
+        let message = format!("{AWAITS_REPAIR} ({details})");
+        Self { message, is_final: false, awaits_repair: Some(true) }
+    }
+
+    /// Converts a handler's error for the response.
+    fn from_handler(error: &anyhow::Error) -> Self {
+        let cause = error.downcast_ref::<Self>();
+        Self {
+            message: format!("{error:#}"),
+            is_final: cause.is_some_and(|it| it.is_final),
+            awaits_repair: Some(cause.is_some_and(Self::awaits_repair)),
+        }
+    }
+
+    /// Returns whether the server has no data until it is repaired.
+    ///
+    /// A server of 0.3.0 reports this only as text. With any other text, the server is assumed to
+    /// have data, so that a recovery does not discard that data.
+    pub(crate) fn awaits_repair(&self) -> bool {
+        self.awaits_repair.unwrap_or_else(|| self.message.starts_with(AWAITS_REPAIR))
+    }
 }
 
 impl std::fmt::Display for CallError {
@@ -62,7 +92,7 @@ impl std::error::Error for CallError {}
 
 /// Returns an error after which the caller does not repeat the call.
 pub(crate) fn reject<T>(message: impl Into<String>) -> Result<T> {
-    Err(CallError { message: message.into(), is_final: true }.into())
+    Err(CallError { message: message.into(), is_final: true, awaits_repair: Some(false) }.into())
 }
 
 async fn write_message(
@@ -84,4 +114,30 @@ async fn read_message<T: DeserializeOwned>(
     let mut json = vec![0; length as usize];
     stream.read_exact(&mut json).await?;
     Ok(serde_json::from_slice(&json)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_the_field_or_the_known_text_of_an_older_server_means_a_repair() {
+        let new = |error: anyhow::Error| json!(CallError::from_handler(&error));
+        let old = |message: &str| json!({"message": message, "is_final": false});
+        let repair = || anyhow::Error::from(CallError::for_repair("no leader"));
+        for (sent, expected) in [
+            (new(repair().context("another text")), true),
+            (new(anyhow::anyhow!("it waits for a repair")), false),
+            (old("it waits for a repair (no leader)"), true),
+            (old("cannot tell whether it waits for a repair"), false),
+            (old("it is still opening its data"), false),
+            (old(""), false),
+        ] {
+            let received = CallError::deserialize(&sent).expect("an error");
+            assert_eq!(received.awaits_repair(), expected, "{sent}");
+        }
+        assert_eq!(new(repair())["message"], "it waits for a repair (no leader)");
+    }
 }

@@ -103,10 +103,9 @@ impl ApiPort {
             Some(_) => routes::serve_server(&self.context, &call, body, remote).await,
             None => routes::serve_joiner(&self.context, &call, body, remote).await,
         };
-        let response = result.map(CallResponse::Ok).unwrap_or_else(|error| {
-            let is_final = error.downcast_ref::<CallError>().is_some_and(|error| error.is_final);
-            CallResponse::Error(CallError { message: format!("{error:#}"), is_final })
-        });
+        let response = result
+            .map(CallResponse::Ok)
+            .unwrap_or_else(|error| CallResponse::Error(CallError::from_handler(&error)));
         write_message(&mut stream, &response).await?;
         Ok(stream.shutdown().await?)
     }
