@@ -80,7 +80,9 @@ async fn list_machines(
     }
     for name in store.list_names(NODE_KEYS).await? {
         let is_server = servers.iter().any(|it| it.node.as_ref() == Some(&name));
-        if !is_server && revoked.find(HolderKind::Worker, &name).is_none() {
+        if revoked.find(HolderKind::Worker, &name).is_some() {
+            rows.push(("worker", name, "UNFINISHED: repeat `engram cluster revoke`".to_owned()));
+        } else if !is_server {
             rows.push(("worker", name, "its Node, its pods and their Secrets".to_owned()));
         }
     }

@@ -60,8 +60,7 @@ async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> 
 }
 
 pub(super) async fn delete_join_tokens(local: &LocalServer) -> Result<()> {
-    connect(local).await?.0.request_text(Request::delete(JOIN_TOKENS).body(Vec::new())?).await?;
-    Ok(())
+    Ok(connect(local).await?.delete(JOIN_TOKENS).await?)
 }
 
 /// Returns the ID and the expiry of each join token that has not expired.
@@ -86,7 +85,7 @@ pub(super) async fn list_join_tokens(
 pub(super) async fn remove_worker(local: &LocalServer, name: &str) -> Result<()> {
     delete_join_tokens(local).await?;
     let (api, path) = (connect(local).await?, format!("/api/v1/nodes/{name}"));
-    // Order: a worker can add finalizers to its Node, but nobody can once the deletion has begun.
+    // Order: the deletion comes first, because the API server then rejects new finalizers.
     api.delete(&path).await?;
     let cleared = merge_patch(&api, &path, &json!({"metadata": {"finalizers": null}})).await;
     if let Err(JoinError::Rejected(404, _)) = api.get(&path).await {

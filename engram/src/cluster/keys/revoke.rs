@@ -83,7 +83,9 @@ impl RevokeCommand {
             HolderKind::Application => store_clients::parse_name(name).map(drop),
             HolderKind::Worker => {
                 let is_allowed = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.');
-                let is_valid = (1..=253).contains(&name.len()) && name.bytes().all(is_allowed);
+                let is_valid = name.len() <= 253
+                    && !name.split('.').any(str::is_empty)
+                    && name.bytes().all(is_allowed);
                 ensure!(is_valid, "a worker's name is a DNS name in lower case, unlike {name:?}");
                 let servers = list_known_servers(local).await;
                 let is_server =
@@ -117,7 +119,10 @@ impl RevokeCommand {
         let mut steps =
             vec![format!("Reject all certificates of {holder}, and end their connections.")];
         let more: &[&str] = match self.kind {
-            HolderKind::User => &["Keep its role bindings, and the tokens that it has created."],
+            HolderKind::User => &[
+                "Keep its role bindings, and the tokens that it has created.",
+                "Keep accepting this name without a certificate, as with a ServiceAccount's token.",
+            ],
             HolderKind::Application => &["Delete its user in the store. Keep its keys and leases."],
             HolderKind::Worker => &[
                 "Reject the tokens of its pods, and let no machine join with its name.",

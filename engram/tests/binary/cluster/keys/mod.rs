@@ -2,7 +2,7 @@
 
 mod access;
 mod renewal;
-mod revocation;
+pub(super) mod revocation;
 mod rotation;
 
 use std::cell::Cell;

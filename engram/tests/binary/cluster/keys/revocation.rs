@@ -21,7 +21,7 @@ use crate::cluster::security::read_pair;
 const API: u16 = 0;
 const STORE: u16 = 1;
 const PODS: &str = "/api/v1/namespaces/default/pods";
-const WATCH: &str = "GET /api/v1/services?watch=1&timeoutSeconds=31536000";
+pub(super) const WATCH: &str = "GET /api/v1/services?watch=1&timeoutSeconds=31536000";
 /// A certificate that the API port does not know, so that a token authenticates the request.
 const NO_USER: &str = "cluster/pki/store-admin.pem";
 /// The time in which a connection must end. It is below the idle timeouts.
@@ -48,7 +48,7 @@ async fn open_stream(server: &TestServer, pem: &str, line: &str, headers: &str) 
     opened.expect("it was opened")
 }
 
-async fn assert_ended(streams: impl IntoIterator<Item = OpenConnection>) {
+pub(super) async fn assert_ended(streams: impl IntoIterator<Item = OpenConnection>) {
     for (index, mut stream) in streams.into_iter().enumerate() {
         let end = tokio::time::timeout(END_TIMEOUT, stream.0.read_to_end(&mut Vec::new())).await;
         assert!(end.is_ok(), "stream {index} stays open");
@@ -172,6 +172,7 @@ async fn revoked_user_loses_its_streams_on_all_servers_and_can_get_a_new_kubecon
         ("user system:kube-controller-manager --unlisted", "rotate ca"),
         ("user system:node:w --unlisted", "revoke worker w"),
         ("worker s2 --unlisted", "is a server"),
+        ("worker .. --unlisted", "DNS name"),
         ("worker ../w --unlisted", "DNS name"),
     ] {
         one.fails(&format!("revoke {line} --yes"), message).await;
@@ -278,6 +279,7 @@ async fn watches_end_when_their_ca_or_their_token_key_is_retired() {
     // The Node of a revoked worker does not block the rotation.
     server.ok("revoke worker w --unlisted --yes").await;
     create_node(&open_admin(&server).await, start_kubelet(&server).await).await;
+    assert!(server.ok("access").await.contains("UNFINISHED"));
     server.ok("rotate ca --yes").await;
     assert_ended(by_certificate).await;
     let by_token = open_stream(&server, NO_USER, WATCH, &create_token(&server, "").await).await;
@@ -307,7 +309,7 @@ async fn certificate_for_kubelets_loses_its_group_at_a_start_and_reads_no_secret
     assert!(connection.get("/api/v1/secrets").await.contains("403"));
 }
 
-async fn is_revoked(server: &TestServer, pem: &str) -> bool {
+pub(crate) async fn is_revoked(server: &TestServer, pem: &str) -> bool {
     get_version(server, STORE, pem).await.contains("CertificateRevoked")
 }
 
