@@ -3,7 +3,7 @@
 //! A command gives an entry to each server directly, which needs neither a quorum nor space in the
 //! store. The store brings it to the servers that were away, to new servers and into backups.
 //!
-//! Invariant: copies are only merged, so deleting a record or a file gives nobody access again.
+//! Invariant: copies are only merged, so deleting a record or a file never restores access.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -25,6 +25,7 @@ use crate::cluster::context::{ServerContext, StartStage};
 use crate::cluster::folder::{LocalServer, ServerFolder};
 use crate::cluster::maintenance::{list_known_servers, read_records};
 use crate::cluster::records::StoreClient;
+use crate::cluster::settings::ServerRecord;
 
 /// The management call that merges entries into a server's copy, and returns that copy.
 pub(crate) const REVOCATIONS_CALL: &str = "v1/revocations";
@@ -74,6 +75,11 @@ impl ServerDenyList {
         self.merge(from_value(body)?);
         block_in_place(|| self.save())?;
         Ok(to_value(self.list())?)
+    }
+
+    /// Adopts the entries of another running server.
+    pub(crate) async fn adopt_copy(&self, local: &LocalServer, other: &ServerRecord) -> Result<()> {
+        call_server(local, other, &[]).await.map(|entries| self.merge(entries))
     }
 
     /// Saves the entries for the server that takes this server's place in a recovery.
@@ -189,9 +195,8 @@ pub(super) struct ServerCopies {
 /// Gives entries to all servers, and collects their copies.
 pub(super) async fn exchange(local: &LocalServer, entries: &[Revocation]) -> ServerCopies {
     let calls = list_known_servers(local).await.into_iter().map(|server| async move {
-        let call = local.call::<Vec<Revocation>>(server.api_address(), REVOCATIONS_CALL, &entries);
-        let reply = timeout(CALL_TIMEOUT, call).await;
-        (server.name, reply.unwrap_or_else(|_| Err(anyhow!("it did not respond in time"))))
+        let reply = call_server(local, &server, entries).await;
+        (server.name, reply)
     });
     let mut copies = ServerCopies::default();
     for (name, reply) in join_all(calls).await {
@@ -204,6 +209,15 @@ pub(super) async fn exchange(local: &LocalServer, entries: &[Revocation]) -> Ser
         }
     }
     copies
+}
+
+async fn call_server(
+    local: &LocalServer,
+    server: &ServerRecord,
+    entries: &[Revocation],
+) -> Result<Vec<Revocation>> {
+    let call = local.call(server.api_address(), REVOCATIONS_CALL, &entries);
+    timeout(CALL_TIMEOUT, call).await.map_err(|_| anyhow!("it did not respond in time"))?
 }
 
 /// Reads the entries of the local server and of the store. Needs a quorum.

@@ -68,8 +68,7 @@ impl RecoverCommand {
         NewStore { staged: &staged, former, known_revision }
             .fill_from_member(&folder.store_dir())
             .await?;
-        // The store lacks the revocations that were made without a quorum.
-        ServerDenyList::load(folder).save_in(&staged.folder)?;
+        collect_revocations(&local, &survey).await.save_in(&staged.folder)?;
         workspace.commit().await?;
         start_server(folder, resumes, self.foreground).await
     }
@@ -85,6 +84,18 @@ async fn survey_survivors(local: &LocalServer) -> Result<Survey> {
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
+}
+
+/// Merges the survivors' deny-lists, because the store lacks the entries made without a quorum.
+async fn collect_revocations(local: &LocalServer, survey: &Survey) -> ServerDenyList {
+    let (list, own) = (ServerDenyList::load(&local.folder), &local.state.server);
+    for other in survey.voters().filter(|it| it.is_running && it.server.id != own.id) {
+        if let Err(error) = list.adopt_copy(local, &other.server).await {
+            let name = &other.server.name;
+            help::print_error(&format!("any revocation that only {name} has is lost: {error:#}"));
+        }
+    }
+    list
 }
 
 fn is_voter(local: &LocalServer, survey: &Survey) -> bool {
@@ -153,7 +164,8 @@ fn describe_plan(local: &LocalServer, survey: &Survey) -> Vec<String> {
         format!("Make {} the only server, and keep a copy of its present data.", own.name),
         format!(
             "Lose every write that reached only {silent}. If those servers are merely cut off from \
-             this one, that includes all writes that they still accept."
+             this one, that includes all writes that they still accept. Repeat any revocation \
+             that reached only them."
         ),
         format!("Stop {others} as soon as they reach {}. They can then join again.", own.name),
         "Raise the revision, so that all clients list their data again.".to_owned(),

@@ -1,11 +1,13 @@
 //! Tests `recover`.
 
 use super::*;
+use crate::cluster::keys::revocation::is_revoked;
 
 #[tokio::test]
 async fn recovery_restarts_a_running_survivor_and_stops_the_old_majority_when_it_returns() {
     let [mut first, mut second, mut survivor] = start_store().await;
     survivor.ctl("put a 1").await;
+    survivor.ok("credentials shop --metrics-only").await;
     let revision = read_revision(&survivor).await;
     survivor.fails("recover --yes", "quorum").await;
     tokio::join!(first.kill(), second.kill());
@@ -13,6 +15,7 @@ async fn recovery_restarts_a_running_survivor_and_stops_the_old_majority_when_it
     assert_status_shows(&survivor, &["no quorum", "`engram cluster recover` on s3"]).await;
     first.fails("recover --dry-run", "enough for a quorum: start this server").await;
     survivor.fails("remove s1 --yes", "no quorum").await;
+    survivor.fails("revoke application shop --yes", "is revoked on s3").await;
 
     assert!(
         survivor.ok("recover --yes").await.contains("Lose every write that reached only s1, s2")
@@ -20,6 +23,7 @@ async fn recovery_restarts_a_running_survivor_and_stops_the_old_majority_when_it
     assert!(!survivor.has_exited());
     assert_eq!(get(&survivor, "a").await, "1");
     assert!(read_revision(&survivor).await > revision + 1_000_000);
+    assert!(is_revoked(&survivor, "shop/client.pem").await);
     survivor.ctl("put a 2").await;
 
     // Without the survivor, the old majority cannot know of the recovery.
@@ -43,6 +47,7 @@ async fn recovery_restarts_a_running_survivor_and_stops_the_old_majority_when_it
 #[tokio::test]
 async fn recovery_names_the_survivor_with_the_newest_log_and_keeps_its_unflushed_writes() {
     let [mut best, mut behind, mut third, mut fourth] = start_store().await;
+    best.ok("credentials shop --metrics-only").await;
     behind.stop().await;
     wait_for_status(&best, 3, 3).await;
     best.ctl("put a 1").await;
@@ -52,7 +57,12 @@ async fn recovery_names_the_survivor_with_the_newest_log_and_keeps_its_unflushed
 
     best.kill().await;
     behind.spawn("run");
+    wait_until("a revocation that only the other survivor has", async || {
+        behind.run("revoke application shop --unlisted --yes").await.1.contains("is revoked on s2")
+    })
+    .await;
     best.start("recover --yes").await;
+    assert!(is_revoked(&best, "shop/client.pem").await);
     assert_eq!(get(&best, "a").await, "1");
     assert_eq!(behind.wait_for_exit().await, LEFT);
     // A server that has not run since the recovery also rejoins with one command.
