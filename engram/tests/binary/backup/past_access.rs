@@ -12,6 +12,17 @@ use crate::kubernetes::ApiServer;
 
 const POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived],
     rules: [{level: Metadata, resources: [{resources: [secrets]}]}, {level: RequestResponse}]}";
+/// RBAC, followed by a webhook whose match condition fails for LimitRanges, and is otherwise false.
+const AUTHORIZERS: &str = r#"{apiVersion: apiserver.config.k8s.io/v1,
+    kind: AuthorizationConfiguration, authorizers: [{name: rbac, type: RBAC},
+    {name: broken, type: Webhook, webhook: {timeout: 1s, failurePolicy: NoOpinion,
+    subjectAccessReviewVersion: v1, matchConditionSubjectAccessReviewVersion: v1,
+    connectionInfo: {type: KubeConfigFile, kubeConfigFile: 'FILE'}, matchConditions: [
+    {expression: 'has(request.resourceAttributes)'}, {expression: 'int(request.user) > 0'},
+    {expression: 'request.resourceAttributes.resource == "limitranges"'}]}}]}"#;
+const WEBHOOK: &str = "{current-context: a, contexts: [{name: a, context: {cluster: a, user: a}}],
+    clusters: [{name: a, cluster: {server: 'http://127.0.0.1:PORT'}}],
+    users: [{name: a, user: {}}]}";
 const AS_ANN: &str = "past --kubeconfig=api/ann";
 const AS_ADMIN: &str = "past --kubeconfig=api/admin.kubeconfig";
 const MARKER: &str = "lost-on-the-way";
@@ -34,12 +45,18 @@ impl AuditedCluster {
         let proxy = listener.local_addr().expect("an address").port();
         let is_lossy = Arc::default();
         tokio::spawn(forward(listener, port, Arc::clone(&is_lossy)));
-        std::fs::write(shell.path("policy"), POLICY).expect("written");
+        for (name, text) in [
+            ("policy", POLICY.to_owned()),
+            ("webhook", WEBHOOK.replace("PORT", &port.to_string())),
+            ("authorizers", AUTHORIZERS.replace("FILE", &shell.path("webhook").to_string_lossy())),
+        ] {
+            std::fs::write(shell.path(name), text).expect("written");
+        }
         let flags = [
             format!("--history-url={}", shell.path("archive").display()),
             format!("--audit-policy-file={}", shell.path("policy").display()),
             format!("--audit-log-path={}", shell.path("audit").display()),
-            "--authorization-mode=RBAC".to_owned(),
+            format!("--authorization-config={}", shell.path("authorizers").display()),
         ];
         let api = ApiServer::start_with(shell.0.path(), "api", proxy, port + 300, &flags).await;
         let kubectl = Kubectl::find(&api.kubeconfig);
@@ -159,6 +176,11 @@ async fn each_object_is_authorized_and_audited_by_the_rules_of_its_own_resource(
         "Metadata patch */secrets/part part 200",
     ];
     assert_lines(&events, &expected);
+
+    // A history that omitted the object would pass for complete.
+    apply(kubectl, "{apiVersion: v1, kind: LimitRange, metadata: {name: undecided}}").await;
+    shell.until(&format!("{AS_ADMIN} history"), "undecided").await;
+    shell.fails(&format!("{AS_ANN} history"), "Internal error").await;
 }
 
 #[tokio::test]

@@ -94,13 +94,29 @@ async fn a_write_that_times_out_in_the_store_is_finished_and_audited() {
 }
 
 #[tokio::test]
-async fn an_escaped_path_does_not_evade_the_audit_policy() {
+async fn an_escaped_path_is_audited_and_long_headers_are_cut() {
     let rig = Rig::start().await;
     let _server = start_with_audit(&rig).await;
     let agent = [("user-agent", "józef".as_bytes())];
     assert_eq!(rig.admin().await.send("GET /%76ersion", &agent, &Value::Null).await.0, 200);
     let find = async || audit_events(&rig).into_iter().find(|it| it["requestURI"] == "/%76ersion");
     assert_eq!(eventually("the request is audited", find).await["userAgent"], "józef");
+
+    let (long, proxies) =
+        ("x".repeat(2000), Vec::from_iter((0..100).map(|it| format!("127.0.1.{it}"))));
+    let forwarded = proxies.join(", ");
+    let headers = [("user-agent", &long), ("audit-id", &long), ("x-forwarded-for", &forwarded)];
+    let headers = headers.map(|(name, value)| (name, value.as_bytes()));
+    assert_eq!(rig.admin().await.send("GET /version?long", &headers, &Value::Null).await.0, 200);
+    let find =
+        async || audit_events(&rig).into_iter().find(|it| it["requestURI"] == "/version?long");
+    let event = eventually("the request is audited", find).await;
+    for field in ["userAgent", "auditID"] {
+        assert_eq!(event[field], "x".repeat(1024) + "...TRUNCATED", "{field}");
+    }
+    // The last addresses are kept, because proxies append theirs to those that the client claims.
+    let kept = [&proxies[100 - 64..], &["127.0.0.1".to_owned()]].concat();
+    assert_eq!(event["sourceIPs"], json!(kept));
 }
 
 #[tokio::test]

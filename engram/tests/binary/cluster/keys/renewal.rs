@@ -7,6 +7,7 @@ use rcgen::{DnType, DnValue, KeyPair};
 use rustix::process::Signal;
 use serde_json::json;
 
+use super::revocation::{WATCH, assert_ended};
 use super::{
     OpenConnection, check_controllers, etcdctl, is_valid, read_keyring, under_load, write,
 };
@@ -22,6 +23,8 @@ async fn certificates_are_renewed_under_load_and_expired_ones_are_rejected() {
     }
     let mut store = OpenConnection::open(server, 1, "store-admin.pem").await;
     assert!(store.get("/version").await.contains("200"));
+    let mut watch = OpenConnection::open(server, 0, "admin.pem").await;
+    assert!(watch.send(WATCH, "\r\n").await.contains("200"));
     let expiry = wait_until("the expiry", async || {
         // The requests keep the connection from being closed as idle.
         store.get("/version").await;
@@ -37,6 +40,7 @@ async fn certificates_are_renewed_under_load_and_expired_ones_are_rejected() {
         store.get("/version").await.starts_with("closed"),
         "an open connection outlives its certificate"
     );
+    assert_ended([watch]).await;
     for ((offset, file), reason) in
         (0..).zip(files).zip(["401", "CertificateExpired", "CertificateExpired"])
     {
