@@ -16,6 +16,7 @@ pub mod health;
 pub mod informer;
 pub mod key;
 pub mod leader;
+pub mod message;
 pub mod objects;
 pub mod queue;
 pub mod recorder;

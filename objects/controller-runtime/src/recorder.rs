@@ -23,6 +23,7 @@ use crate::api::Api;
 use crate::clock::Clock;
 use crate::error::is_not_found;
 use crate::health::supervise;
+use crate::message::truncate;
 
 /// The maximum number of events waiting to be sent. Further events are dropped.
 const WAITING_MAX: usize = 1000;
@@ -94,17 +95,14 @@ impl Recorder {
         about: ObjectReference,
         severity: Severity,
         reason: &str,
-        mut message: String,
+        message: String,
     ) {
-        if message.len() > MESSAGE_BYTES_MAX {
-            message = format!("{} ...", &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]);
-        }
         let report = EventReport {
             component: self.component,
             about,
             severity,
             reason: reason.into(),
-            message,
+            message: truncate(message, MESSAGE_BYTES_MAX),
         };
         // Drop the event if the channel is full, because recording events must not slow down the
         // controller.

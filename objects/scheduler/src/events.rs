@@ -3,6 +3,7 @@
 //!
 //! Invariant: recording never waits. When too many events are unsent, new ones are dropped.
 
+use std::fmt::Display;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use controller_runtime::api::paths::ResourcePath;
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::error::is_already_exists;
+use controller_runtime::message::truncate;
 use controller_runtime::recorder::reference_to;
 use futures::{FutureExt as _, StreamExt};
 use jiff::Timestamp;
@@ -97,11 +99,8 @@ impl PodEvent {
         pod: &PodInfo,
         reason: &'static str,
         action: &'static str,
-        mut note: String,
+        note: impl Display,
     ) -> Self {
-        if note.len() > NOTE_BYTES_MAX {
-            note.replace_range(note.floor_char_boundary(NOTE_BYTES_MAX - 4).., " ...");
-        }
         let (regarding, profile) = (reference_to(&*pod.object), pod.scheduler_name().to_owned());
         Self {
             regarding,
@@ -109,7 +108,7 @@ impl PodEvent {
             profile,
             reason,
             action,
-            note,
+            note: truncate(note, NOTE_BYTES_MAX),
             time: Clock::SYSTEM.now(),
             count: 1,
         }

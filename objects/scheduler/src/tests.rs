@@ -11,7 +11,7 @@ use super::*;
 
 const HEAD: &str = "apiVersion: kubescheduler.config.k8s.io/v1\nkind: KubeSchedulerConfiguration\n";
 
-fn object<K: DeserializeOwned>(name: &str, fields: &str) -> Arc<K> {
+pub(super) fn object<K: DeserializeOwned>(name: &str, fields: &str) -> Arc<K> {
     let mut tree: Value = serde_saphyr::from_str(&format!("{{{fields}}}")).unwrap();
     for (field, value) in [("name", name), ("uid", name), ("namespace", "default")] {
         tree["metadata"][field] = json!(value);
@@ -31,7 +31,7 @@ fn cluster(config: &str, nodes: &[&str]) -> Scheduler {
     it
 }
 
-fn web(cpus: u32, spec: &str) -> String {
+pub(super) fn web(cpus: u32, spec: &str) -> String {
     let container = format!("{{name: c, resources: {{requests: {{cpu: '{cpus}'}}}}}}");
     format!("metadata: {{labels: {{app: web}}}}, spec: {{containers: [{container}], {spec}}}")
 }
@@ -42,7 +42,7 @@ fn rule(kind: &str) -> String {
 }
 
 impl Scheduler {
-    fn add_node(&mut self, name: &str) {
+    pub(super) fn add_node(&mut self, name: &str) {
         let status = "status: {allocatable: {cpu: '4', memory: 8Gi, pods: '110'}}";
         let fields = format!("metadata: {{labels: {{zone: {}}}}}, {status}", &name[..1]);
         self.apply(SchedulerInput::Node(Change::Added(object(name, &fields))));
@@ -62,7 +62,7 @@ impl Scheduler {
 
     /// Schedules a new pod. Returns its node, or the failure message and the names of the
     /// preemption victims.
-    async fn try_pod(&mut self, name: &str, fields: &str) -> String {
+    pub(super) async fn try_pod(&mut self, name: &str, fields: &str) -> String {
         self.add_pod(name, fields);
         let pod = self.queue.pop().unwrap();
         let outcome = match self.decide(&pod).await {
@@ -124,6 +124,15 @@ async fn assumed_pod_holds_node_capacity_until_its_binding_fails() {
     assert!(it.try_pod("q", &web(3, "")).await.contains("1 Insufficient cpu."));
     it.end_binding(&placement, Err(BindingError::Devices(write_error::WriteError::Timeout)));
     assert_eq!(it.try_pod("r", &web(3, "")).await, "a");
+}
+
+#[tokio::test]
+async fn node_reports_a_limited_number_of_missing_resources() {
+    let requests: Value = (0..100).map(|number| (format!("a.test/r{number}"), "1")).collect();
+    let fields =
+        format!("spec: {{containers: [{{name: c, resources: {{requests: {requests}}}}}]}}");
+    let message = cluster("", &["a"]).try_pod("p", &fields).await;
+    assert_eq!(message.matches("Insufficient").count(), 32);
 }
 
 #[test]

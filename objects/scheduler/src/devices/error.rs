@@ -1,6 +1,6 @@
 //! The reasons why a claim gets no devices on a node, and the limits that they report.
 
-use cel_rules::{CompileError, Failure};
+use cel_rules::Failure;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::device_taints::DeviceId;
 
@@ -8,6 +8,8 @@ use controller_runtime::objects::device_taints::DeviceId;
 pub(super) const CLAIM_DEVICES_MAX: usize = 32;
 /// The maximum number of devices per pod, which limits the recursion depth of the allocator.
 pub(super) const POD_DEVICES_MAX: usize = 512;
+/// The longest quotation of a selector's result or error, which can be longer than the selector.
+pub(super) const QUOTE_BYTES_MAX: usize = 4096;
 const MISSING_KEY_HINT: &str = ". consider using CEL optional chaining (.? followed by orValue()) \
                                 or guarding the check with has() for optional fields";
 
@@ -36,9 +38,9 @@ pub(crate) enum AllocationError {
     )]
     UnusablePool { claim: ObjectKey, request: String, pool: String, is_invalid: bool },
     #[error("{selector}: CEL compile error: {cause}")]
-    InvalidSelector { selector: String, cause: CompileError },
-    #[error("{selector} on device {device}: CEL runtime error: {cause}{}", hint(.cause))]
-    SelectorFailed { selector: String, device: Box<DeviceId>, cause: Failure },
+    InvalidSelector { selector: String, cause: String },
+    #[error("{selector} on device {device}: CEL runtime error: {cause}{hint}")]
+    SelectorFailed { selector: String, device: Box<DeviceId>, cause: String, hint: &'static str },
     #[error(
         "{selector} on device {device}: CEL runtime error: CEL result {value} could not be \
          converted to bool"
@@ -48,6 +50,6 @@ pub(crate) enum AllocationError {
     Timeout { node: String },
 }
 
-fn hint(failure: &Failure) -> &'static str {
+pub(super) fn find_hint(failure: &Failure) -> &'static str {
     if matches!(failure, Failure::NoSuchKey(_)) { MISSING_KEY_HINT } else { "" }
 }

@@ -4,11 +4,12 @@ use std::sync::{Arc, LazyLock};
 
 use cel_rules::{Bindings, CompileError, Environment, Program, device, limits};
 use controller_runtime::key::ObjectKey;
+use controller_runtime::message::truncate;
 use k8s_openapi::api::resource::v1::{
     DeviceClaim, DeviceClass, DeviceSubRequest, ExactDeviceRequest, ResourceClaim,
 };
 
-use super::error::AllocationError;
+use super::error::{AllocationError, QUOTE_BYTES_MAX, find_hint};
 use super::inventory::DeviceInventory;
 use super::pool::PoolDevice;
 
@@ -102,7 +103,7 @@ impl RequestAlternative {
         for (label, program) in &self.selectors {
             let program = program.as_ref().map_err(|cause| AllocationError::InvalidSelector {
                 selector: label.clone(),
-                cause: cause.clone(),
+                cause: truncate(cause, QUOTE_BYTES_MAX),
             })?;
             let bindings = Bindings::new().value("device", device.cel_value());
             let outcome = program.evaluate(&bindings, limits::CALL_COST_MAX).outcome;
@@ -116,9 +117,14 @@ impl RequestAlternative {
                 Ok(value) => AllocationError::SelectorNotBoolean {
                     selector,
                     device,
-                    value: value.to_string(),
+                    value: truncate(value, QUOTE_BYTES_MAX),
                 },
-                Err(cause) => AllocationError::SelectorFailed { selector, device, cause },
+                Err(cause) => AllocationError::SelectorFailed {
+                    selector,
+                    device,
+                    hint: find_hint(&cause),
+                    cause: truncate(cause, QUOTE_BYTES_MAX),
+                },
             });
         }
         Ok(true)

@@ -89,6 +89,20 @@ fn selectors_see_attributes_versions_and_quantities() {
 }
 
 #[test]
+fn error_quotes_only_the_start_of_a_long_text_from_a_selector() {
+    let long = format!("'{0}'.replace('a', '{0}')", "a".repeat(200));
+    for expression in [
+        format!("dyn({long})"),
+        format!("device.attributes['x.test'][{long}] == 1"),
+        ["device.colour"; 50].join(" && "),
+    ] {
+        let selectors = format!("selectors: [{{cel: {{expression: {expression:?}}}}}]");
+        let found = allocate_claim(&mut pool(&["devices: [{name: a}]"]), &request(&selectors));
+        assert!((4096..5000).contains(&found.len()), "{} bytes: {found:.200}", found.len());
+    }
+}
+
+#[test]
 fn search_backtracks_to_satisfy_a_constraint() {
     let it = &mut pool(&["devices: [{name: a, attributes: {bus: {int: 1}}}, \
         {name: b, attributes: {bus: {int: 2}}}, {name: c, attributes: {bus: {int: 2}}}]"]);

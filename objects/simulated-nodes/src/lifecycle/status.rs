@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 
+use controller_runtime::message::join_truncated;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{HostIP, Pod, PodCondition, PodIP, PodStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -12,6 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use super::PodEnvironment;
 use super::container::ContainerRole::{self, Ephemeral, Init, Main, Sidecar};
 use super::container::SimulatedContainer;
+
+/// The limit for the message about readiness gates, each of which can quote the same long status.
+const GATES_MESSAGE_BYTES_MAX: usize = 4096;
 
 /// The reason and the message of a condition.
 pub(super) type Explanation = (&'static str, String);
@@ -117,6 +121,22 @@ fn closed_gates(pod: &Pod) -> Option<Explanation> {
             Some(format!("corresponding condition of pod readiness gate {gate:?} does not exist."))
         }
     });
-    let message = closed.collect::<Vec<_>>().join(", ");
+    let message = join_truncated(closed, ", ", GATES_MESSAGE_BYTES_MAX);
     (!message.is_empty()).then_some(("ReadinessGatesNotReady", message))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn message_about_repeated_readiness_gates_is_limited() {
+        let gates = vec![json!({ "conditionType": "a" }); 100];
+        let status = json!({ "conditions": [{ "type": "a", "status": "x".repeat(1000) }] });
+        let pod = json!({ "spec": { "readinessGates": gates }, "status": status });
+        let (_, message) = closed_gates(&serde_json::from_value(pod).unwrap()).unwrap();
+        assert_eq!(message.len(), GATES_MESSAGE_BYTES_MAX);
+    }
 }

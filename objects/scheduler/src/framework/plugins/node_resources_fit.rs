@@ -7,6 +7,9 @@ use super::{Cycle, NodeInfo, PreFilter, Rejection, RejectionReason, per_node};
 use crate::framework::config::args::{ResourceWeight, ScoringKind, score_on_curve};
 use crate::framework::rejection::RejectionKind;
 
+/// The most reasons for one node. Each reason copies a name, and those of all nodes are kept.
+const REASONS_MAX: usize = 32;
+
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     let args = &cycle.profile.args.fit;
     let is_ignored = |name: &str| {
@@ -25,8 +28,10 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
             let allocatable = view.node.allocatable.get(name);
             let comes_from_devices = allocatable == 0 && cycle.devices.class_for(name).is_some();
             if !comes_from_devices && *amount > allocatable - view.requests(name) {
-                let resource = (*name).to_owned();
-                rejection.reasons.push(RejectionReason::Insufficient { resource });
+                if rejection.reasons.len() < REASONS_MAX {
+                    let resource = (*name).to_owned();
+                    rejection.reasons.push(RejectionReason::Insufficient { resource });
+                }
                 if *amount > allocatable {
                     rejection.kind = RejectionKind::Unsuitable;
                 }
