@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use instrumentation::{Family, MetricFamily};
 use parking_lot::Mutex;
-use progress::TaskProgress;
+use progress::{BusyTask, TaskProgress};
 use tokio::time::Instant;
 
 /// Workers are stuck if all of them are busy, and none has taken new work for this long.
 const STUCK_AFTER: Duration = Duration::from_secs(300);
 /// A watch counts as unhealthy after it has been failing for this long. Its retries are at most a
 /// minute apart.
-const WATCH_FAILS_AFTER: Duration = Duration::from_secs(120);
+pub(crate) const WATCH_FAILS_AFTER: Duration = Duration::from_secs(120);
 
 /// The health of all controllers in one process. It is cheap to clone, and all clones share the
 /// same state.
@@ -60,7 +60,11 @@ pub struct TaskHealth {
 pub struct WorkerPool(Mutex<Vec<Option<Instant>>>);
 
 /// A guard that marks a worker as busy until it is dropped.
-pub struct BusyWorker<'a>(&'a WorkerPool, usize);
+pub struct BusyWorker<'a> {
+    pool: &'a WorkerPool,
+    worker: usize,
+    _task: BusyTask,
+}
 
 impl Health {
     /// Returns the name of each controller that was started, and its fault if it has one.
@@ -196,8 +200,7 @@ impl WorkerPool {
     /// Marks a worker as busy until the result is dropped.
     pub fn mark_busy(&self, worker: usize) -> BusyWorker<'_> {
         self.0.lock()[worker] = Some(Instant::now());
-        progress::set_busy(true);
-        BusyWorker(self, worker)
+        BusyWorker { pool: self, worker, _task: progress::mark_busy() }
     }
 
     fn is_stuck(&self) -> bool {
@@ -207,7 +210,6 @@ impl WorkerPool {
 
 impl Drop for BusyWorker<'_> {
     fn drop(&mut self) {
-        self.0.0.lock()[self.1] = None;
-        progress::set_busy(false);
+        self.pool.0.lock()[self.worker] = None;
     }
 }

@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use tokio::time::error::Elapsed;
+
 use super::{Health, TaskHealth};
 
 /// How long one poll may block its thread, and how long the heartbeat may be missing.
@@ -26,18 +28,41 @@ tokio::task_local! {
 #[derive(Debug, Default)]
 pub(super) struct TaskProgress {
     is_polled: AtomicBool,
-    is_busy: AtomicBool,
+    busy_guards: AtomicU64,
     /// The time that the observer has counted since the task's last progress.
     stalled_ms: AtomicU64,
 }
+
+/// The guard of [`mark_busy`].
+pub struct BusyTask(Arc<TaskProgress>);
 
 /// Reports that the calling task makes progress within a long computation.
 pub fn report() {
     let _ = CURRENT.try_with(|task| task.stalled_ms.store(0, SeqCst));
 }
 
-pub(super) fn set_busy(is_busy: bool) {
-    let _ = CURRENT.try_with(|task| task.is_busy.store(is_busy, SeqCst));
+/// Marks the calling task as busy until the result is dropped. A busy task has stalled if it is not
+/// woken for three minutes.
+pub fn mark_busy() -> BusyTask {
+    let task = CURRENT.try_with(Arc::clone).unwrap_or_default();
+    task.busy_guards.fetch_add(1, SeqCst);
+    BusyTask(task)
+}
+
+/// Like [`tokio::time::timeout`], but the wait does not count as a stall, however long it is.
+pub async fn timeout<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
+    let mut work = pin!(tokio::time::timeout(limit, work));
+    loop {
+        if let Ok(result) = tokio::time::timeout(HEARTBEAT_INTERVAL, &mut work).await {
+            return result;
+        }
+    }
+}
+
+impl Drop for BusyTask {
+    fn drop(&mut self) {
+        self.0.busy_guards.fetch_sub(1, SeqCst);
+    }
 }
 
 impl Health {
@@ -101,10 +126,11 @@ impl TaskHealth {
         for task in tasks {
             // Order: the state is read first, so that a task that has just been woken is not
             // charged for its wait.
-            let (limit, cause) = match (task.is_polled.load(SeqCst), task.is_busy.load(SeqCst)) {
+            let (limit, cause) = match (task.is_polled.load(SeqCst), task.busy_guards.load(SeqCst))
+            {
                 (true, _) => (BLOCKED_MAX, "blocks its thread"),
-                (false, true) => (WAIT_MAX, "is never woken"),
-                (false, false) => continue,
+                (false, 1..) => (WAIT_MAX, "is never woken"),
+                (false, 0) => continue,
             };
             if task.add_time(elapsed) >= limit {
                 stall = Some(cause);
@@ -124,19 +150,22 @@ impl TaskProgress {
 
 #[cfg(test)]
 mod tests {
+    use std::future::pending;
+
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// Observes a busy worker for ten minutes. Each of its requests times out after `wait`.
-    async fn observe_worker(wait: Duration) -> Option<String> {
+    /// Observes a busy worker for ten minutes, in which it repeats `request`.
+    async fn observe_worker<F: Future + Send + 'static>(request: fn() -> F) -> Option<String> {
         let health = Health::default();
         let pool = health.controller("test").add_pool(2);
-        tokio::spawn(health.controller("idle").supervise(std::future::pending()));
+        tokio::spawn(health.controller("idle").supervise(pending()));
         tokio::spawn(health.controller("test").supervise(async move {
             let _busy = pool.mark_busy(0);
             loop {
-                tokio::time::timeout(wait, std::future::pending::<()>()).await.unwrap_err();
+                drop(mark_busy());
+                request().await;
             }
         }));
         let mut stall = None;
@@ -152,8 +181,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn worker_that_is_never_woken_has_stalled_unlike_one_whose_requests_time_out() {
-        assert_eq!(observe_worker(60 * SECOND).await, None);
-        assert_eq!(observe_worker(3600 * SECOND).await.unwrap(), "a task of test is never woken");
+        assert_eq!(
+            observe_worker(|| tokio::time::timeout(60 * SECOND, pending::<()>())).await,
+            None
+        );
+        assert_eq!(observe_worker(|| timeout(3600 * SECOND, pending::<()>())).await, None);
+        assert_eq!(observe_worker(pending::<()>).await.unwrap(), "a task of test is never woken");
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use controller_runtime::health::progress;
 use http::{Request, StatusCode, Uri};
 use kube::Client;
 use serde::Deserialize;
@@ -256,7 +257,7 @@ impl Extender {
         };
         let timeout =
             Some(self.http_timeout.0).filter(|it| !it.is_zero()).unwrap_or(DEFAULT_TIMEOUT);
-        let (status, body) = tokio::time::timeout(timeout, exchange)
+        let (status, body) = progress::timeout(timeout, exchange)
             .await
             .unwrap_or_else(|_| Err("context deadline exceeded".into()))
             .map_err(|cause| ExtenderError::Transport { url: url.clone(), cause })?;
