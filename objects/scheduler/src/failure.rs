@@ -54,8 +54,7 @@ impl FailureReport {
             return Ok(());
         }
         if let Some(count) = self.event_count {
-            let event =
-                PodEvent::new(pod, "FailedScheduling", "Scheduling", self.failure.message.clone());
+            let event = PodEvent::new(pod, "FailedScheduling", "Scheduling", &self.failure.message);
             writer.events.record(event.with_count(count));
         }
         if let Some(claim) = &self.failure.claim_to_free {
@@ -104,7 +103,7 @@ impl FailureReport {
         victim: &PodInfo,
         node: &str,
     ) -> Result<(), WriteError> {
-        let _permit = writer.calls.acquire().await;
+        let _permit = writer.begin_call().await;
         let profile = self.pod.scheduler_name();
         let cause = json!({
             "reason": VICTIM_REASON,

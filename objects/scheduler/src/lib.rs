@@ -24,6 +24,8 @@ mod snapshot;
 mod tests;
 mod watches;
 mod write_error;
+#[cfg(test)]
+mod write_tests;
 mod writer;
 
 use std::collections::{HashMap, HashSet};
@@ -97,9 +99,11 @@ impl Scheduler {
         let (sender, inbox) = unbounded_channel();
         // Each run connects to the extenders anew, because a client ends with its runtime.
         config.extenders = config.extenders.iter().cloned().collect();
+        let writer = Arc::new(SchedulerWriter::new(context, config.extenders.clone(), sender));
+        writer.spawn(binding::take_over_devices);
         Self {
             inbox,
-            writer: Arc::new(SchedulerWriter::new(context, config.extenders.clone(), sender)),
+            writer,
             queue: PodQueue::new(config.backoff_first, config.backoff_max, config.parked_max),
             snapshot: Snapshot::default(),
             volumes: VolumeReservations::default(),

@@ -27,7 +27,7 @@ pub(super) enum SchedulerInput {
     TaintRule(Change<DeviceTaintRule>),
     ResourceClaim(ObjectKey),
     /// The initial lists of ResourceSlices, DeviceClasses, DeviceTaintRules and ResourceClaims have
-    /// been sent.
+    /// been sent, and so have the last allocations of an earlier leader.
     DevicesComplete,
     /// An object that plugins read directly from its informer has changed.
     Wake(Trigger),
@@ -69,18 +69,12 @@ impl ClusterObjects {
 }
 
 fn watch_devices(context: &Context, inbox: &SchedulerInbox) -> Informer<ResourceClaim> {
-    let slices = forward(context, inbox, SchedulerInput::Slice);
-    let classes = forward(context, inbox, SchedulerInput::DeviceClass);
-    let rules = forward(context, inbox, SchedulerInput::TaintRule);
-    let claims = forward::<ResourceClaim>(context, inbox, |change| {
+    forward(context, inbox, SchedulerInput::Slice);
+    forward(context, inbox, SchedulerInput::DeviceClass);
+    forward(context, inbox, SchedulerInput::TaintRule);
+    forward::<ResourceClaim>(context, inbox, |change| {
         SchedulerInput::ResourceClaim(ObjectKey::of(&**change.object()))
-    });
-    let inbox = inbox.clone();
-    context.tasks.spawn(context.shutdown.clone().run_until_cancelled_owned(async move {
-        tokio::join!(slices.synced(), classes.synced(), rules.synced(), claims.synced());
-        let _ = inbox.send(SchedulerInput::DevicesComplete);
-    }));
-    context.informer()
+    })
 }
 
 fn forward<K: InformerKind>(

@@ -9,6 +9,7 @@ use std::time::Duration;
 use controller_runtime::api::{Api, ApiCall};
 use controller_runtime::context::Context;
 use controller_runtime::error::{is_conflict, is_rejected};
+use controller_runtime::health::progress::{self, BusyTask};
 use controller_runtime::informer::InformerKind;
 use controller_runtime::objects::pods;
 use futures::FutureExt as _;
@@ -17,7 +18,7 @@ use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use crate::events::PodEvents;
 use crate::framework::extender::Extender;
@@ -42,7 +43,7 @@ pub(super) struct SchedulerWriter {
     pub(super) extenders: Arc<[Extender]>,
     pub(super) objects: ClusterObjects,
     pub(super) events: PodEvents,
-    pub(super) calls: Semaphore,
+    calls: Semaphore,
     inbox: SchedulerInbox,
     changes: watch::Sender<()>,
 }
@@ -71,6 +72,12 @@ impl SchedulerWriter {
         self.context.spawn(task.map(drop));
     }
 
+    /// Waits for a permit. The task counts as busy while it holds the permit, so that a call that
+    /// never ends is reported as a stall.
+    pub(super) async fn begin_call(&self) -> (SemaphorePermit<'_>, BusyTask) {
+        (self.calls.acquire().await.expect("the semaphore is never closed"), progress::mark_busy())
+    }
+
     pub(super) fn send(&self, input: SchedulerInput) {
         // Sending fails only after shutdown.
         let _ = self.inbox.send(input);
@@ -91,7 +98,7 @@ impl SchedulerWriter {
         cached: &K,
         build_patch: PatchBuilder<'_, K>,
     ) -> Result<Box<K>, WriteError> {
-        let _permit = self.calls.acquire().await;
+        let _permit = self.begin_call().await;
         // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(async {
             let name = cached.name_any();
@@ -106,7 +113,6 @@ impl SchedulerWriter {
                     Err(error) => {
                         return Err(WriteError::Unknown {
                             error: Box::new(error),
-
                             version: version(&object),
                         });
                     }

@@ -76,7 +76,7 @@ async fn create(
     claim: &ResourceClaim,
 ) -> Result<ResourceClaim, WriteError> {
     let pod = &*placement.pod;
-    let permit = writer.calls.acquire().await;
+    let permit = writer.begin_call().await;
     let created = writer.api(pod).create(&PostParams::default(), claim).await;
     drop(permit);
     let created = created?;
@@ -126,7 +126,7 @@ pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
     if placement.abort.is_cancelled() {
         return;
     }
-    let _permit = writer.calls.acquire().await;
+    let _permit = writer.begin_call().await;
     let api = writer.api::<ResourceClaim>(&placement.pod);
     let entry = json!({ "$patch": "delete", "uid": placement.pod.uid });
     let patch = Patch::Strategic(json!({ "status": { "reservedFor": [entry] } }));
@@ -159,7 +159,7 @@ pub(crate) async fn free_claim(
     if claims::allocation(&stored).is_none()
         && claim.annotations().contains_key(extended::ANNOTATION)
     {
-        let _permit = writer.calls.acquire().await;
+        let _permit = writer.begin_call().await;
         let api = writer.api::<ResourceClaim>(pod);
         let same = Preconditions { uid: claim.uid(), resource_version: None };
         let params = DeleteParams::default().preconditions(same);

@@ -19,7 +19,7 @@ use crate::write_error::{BindingError, WriteError};
 use crate::writer::SchedulerWriter;
 
 pub(super) use devices::free_claim;
-pub(super) use reserving::ReservingWrites;
+pub(super) use reserving::{ReservingWrites, take_over_devices};
 
 impl Placement {
     pub(super) async fn write(&self, writes: &mut ReservingWrites<'_>) -> Result<(), BindingError> {
@@ -27,7 +27,7 @@ impl Placement {
         if self.is_slow() {
             Box::pin(self.prepare(writes)).await?;
         }
-        let permit = writer.calls.acquire().await;
+        let permit = writer.begin_call().await;
         // The future is boxed, so that the many tasks that wait for a permit stay small.
         Box::pin(self.bind(writer)).await?;
         drop(permit);
