@@ -71,8 +71,12 @@ pub(crate) const HEALTH_FLAGS: &[Flag] = &[
     supported("tls-min-version", "the minimum TLS version: VersionTLS12 (default) or VersionTLS13"),
     supported("tls-cipher-suites", "the TLS 1.2 cipher suites; weak suites are never offered"),
     supported(
+        "authentication-kubeconfig",
+        "the API server that reviews tokens (--authorization-kubeconfig, or --kubeconfig)",
+    ),
+    supported(
         "authorization-kubeconfig",
-        "the API server that reviews the tokens and permissions of clients (--kubeconfig)",
+        "the API server that reviews permissions (--authentication-kubeconfig, or --kubeconfig)",
     ),
     supported(
         "authorization-always-allow-paths",
@@ -125,8 +129,9 @@ pub(crate) struct HealthSettings {
     tls: TlsLimits,
     certificate: Option<Arc<Reloading<CertifiedKey>>>,
     open_paths: Vec<String>,
-    /// The path of the kubeconfig for reviews, if it differs from that of the controllers.
-    reviewer: Option<String>,
+    kubeconfig: Option<String>,
+    authentication_kubeconfig: Option<String>,
+    authorization_kubeconfig: Option<String>,
 }
 
 struct HealthServer {
@@ -135,7 +140,8 @@ struct HealthServer {
     open_paths: Vec<String>,
     health: Health,
     certificates: Arc<CertificateExpiries>,
-    client: Client,
+    authenticator: Client,
+    authorizer: Client,
 }
 
 impl HealthSettings {
@@ -178,8 +184,9 @@ impl HealthSettings {
             tls,
             certificate,
             open_paths,
-            reviewer: file("authorization-kubeconfig")
-                .filter(|path| Some(path.as_str()) != given.last("kubeconfig")),
+            kubeconfig: file("kubeconfig"),
+            authentication_kubeconfig: file("authentication-kubeconfig"),
+            authorization_kubeconfig: file("authorization-kubeconfig"),
         })
     }
 
@@ -195,17 +202,20 @@ impl HealthSettings {
         self,
         health: Health,
         certificates: Arc<CertificateExpiries>,
-        mut client: Client,
+        client: Client,
     ) -> Result<()> {
         let address = SocketAddr::new(self.address, self.port.unwrap_or(self.default_port));
         if address.port() == 0 {
             return Ok(());
         }
-        if let Some(path) = &self.reviewer {
-            let text = read_file(path).context("--authorization-kubeconfig")?;
-            let connected = connect_following(Some(path.as_ref()), &text, None, choose_proxy).await;
-            client = connected.context("--authorization-kubeconfig")?.0;
-        }
+        let authenticator =
+            self.connect_reviewer(self.authentication_kubeconfig.as_deref(), &client);
+        let authenticator = authenticator.await.context("--authentication-kubeconfig")?;
+        let authorizer = self.connect_reviewer(self.authorization_kubeconfig.as_deref(), &client);
+        let authorizer = authorizer.await.context("--authorization-kubeconfig")?;
+        // One flag stands for both, because a user's name is valid only in its own cluster.
+        let authenticator = authenticator.or_else(|| authorizer.clone()).unwrap_or(client);
+        let authorizer = authorizer.unwrap_or_else(|| authenticator.clone());
         let acceptor = self.acceptor()?;
         let listener = match apiserver::serve::listen(address) {
             Err(error) if self.port.is_none() => {
@@ -221,10 +231,21 @@ impl HealthSettings {
             open_paths: self.open_paths,
             health,
             certificates,
-            client,
+            authenticator,
+            authorizer,
         };
         tokio::spawn(Arc::new(server).accept(listener));
         Ok(())
+    }
+
+    /// Returns a client for the kubeconfig at `path`. `own` is the client for `--kubeconfig`.
+    async fn connect_reviewer(&self, path: Option<&str>, own: &Client) -> Result<Option<Client>> {
+        let Some(path) = path else { return Ok(None) };
+        if self.kubeconfig.as_deref() == Some(path) {
+            return Ok(Some(own.clone()));
+        }
+        let text = read_file(path)?;
+        Ok(Some(connect_following(Some(path.as_ref()), &text, None, choose_proxy).await?.0))
     }
 
     fn acceptor(&self) -> Result<TlsAcceptor> {
@@ -295,7 +316,7 @@ impl HealthServer {
         let header = request.headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
         match header.and_then(|header| header.split_once(' ')) {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") && !token.is_empty() => {
-                authorize_path(&self.client, token, path).await
+                authorize_path(&self.authenticator, &self.authorizer, token, path).await
             }
             _ => Err(StatusCode::FORBIDDEN),
         }

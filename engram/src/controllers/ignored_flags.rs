@@ -14,7 +14,6 @@ const NO_PROFILES: &str = "no profiles are served";
 const NO_SUCH_SETTING: &str = "Engram has no such setting";
 const FIXED_METRICS: &str = "the metrics cannot be configured";
 const RECYCLER: &str = "the recycler pod is built in";
-const REVIEWS: &str = "tokens are reviewed with the credentials of --authorization-kubeconfig";
 const TOKENS_ONLY: &str = "metrics are served only to holders of bearer tokens";
 const FIXED_LOG: &str = "the log is written to standard error";
 
@@ -22,7 +21,6 @@ const FIXED_LOG: &str = "the log is written to standard error";
 pub(crate) const IGNORED_BY_BOTH: &[Flag] = &[
     ignored("allow-metric-labels", FIXED_METRICS),
     ignored("allow-metric-labels-manifest", FIXED_METRICS),
-    ignored("authentication-kubeconfig", REVIEWS),
     ignored("authentication-skip-lookup", TOKENS_ONLY).switch(),
     ignored("authentication-token-webhook-cache-ttl", NO_CACHE),
     ignored("authentication-tolerate-lookup-failure", TOKENS_ONLY).switch(),

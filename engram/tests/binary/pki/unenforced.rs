@@ -87,24 +87,36 @@ async fn only_the_listed_key_exchanges_are_used() {
 }
 
 #[tokio::test]
-async fn cluster_of_the_authorization_kubeconfig_decides_who_reads_metrics() {
+async fn clusters_of_the_kubeconfigs_for_reviews_decide_who_reads_metrics() {
     let (guest, host) = tokio::join!(Rig::start(), Rig::start());
-    guest.write("tokens", "guest,guest,1\n");
+    guest.write("tokens", "guest,guest,1,system:masters\n");
     host.write("tokens", "host,host,1\n");
-    let flags = "--token-auth-file=tokens";
-    let _servers = tokio::join!(guest.apiserver(flags), host.apiserver(flags));
-    let port = guest.port + 100;
-    let line = format!(
-        "controllers --controllers=ttl --secure-port={port} --kubeconfig=pki/admin.kubeconfig \
-         --authorization-kubeconfig={}",
-        host.path("pki/admin.kubeconfig").display()
+    let _servers = tokio::join!(
+        guest.apiserver("--token-auth-file=tokens --authorization-mode=RBAC"),
+        host.apiserver("--token-auth-file=tokens")
     );
-    let child = guest.command(&line).spawn().expect("it starts");
-    let _controllers = Process::once_logged(child, port, "serving health checks").await;
-    for (token, code) in [("Bearer guest", 401), ("Bearer host", 200)] {
-        let mut client = Client::connect(port, None, None).await;
-        let headers = [("authorization", token.as_bytes())];
-        assert_eq!(client.send("GET /metrics", &headers, &Value::Null).await.0, code, "{token}");
+    let (port, own) = (guest.port + 100, "pki/admin.kubeconfig");
+    let other = host.path(own).display().to_string();
+    for (authentication, authorization, codes) in [
+        ("", &*other, [401, 200]),
+        (&*other, "", [401, 200]),
+        (&*other, own, [401, 403]),
+        (own, own, [200, 401]),
+    ] {
+        let line = format!(
+            "controllers --controllers=ttl --secure-port={port} --kubeconfig={own} \
+             --authentication-kubeconfig={authentication} \
+             --authorization-kubeconfig={authorization}"
+        );
+        let child = guest.command(&line).spawn().expect("it starts");
+        let mut controllers = Process::once_logged(child, port, "serving health checks").await;
+        for (token, code) in ["Bearer guest", "Bearer host"].into_iter().zip(codes) {
+            let mut client = Client::connect(port, None, None).await;
+            let headers = [("authorization", token.as_bytes())];
+            let found = client.send("GET /metrics", &headers, &Value::Null).await.0;
+            assert_eq!(found, code, "{token}: {line}");
+        }
+        controllers.kill().await;
     }
 }
 

@@ -9,13 +9,18 @@ use serde_json::{Value, json};
 use crate::api::paths::ResourcePath;
 use crate::api::{ResourceEndpoint, body};
 
-/// Authenticates and authorizes a `GET` request.
+/// Authenticates and authorizes a `GET` request. The two clients may belong to different clusters.
 ///
 /// *Errors*: returns the status code to respond with: 401, 403, or 500 if the API server could not
 /// decide.
-pub async fn authorize_path(client: &Client, token: &str, path: &str) -> Result<(), StatusCode> {
+pub async fn authorize_path(
+    authenticator: &Client,
+    authorizer: &Client,
+    token: &str,
+    path: &str,
+) -> Result<(), StatusCode> {
     let spec = json!({"token": token});
-    let status = review(client, "authentication.k8s.io/v1", "TokenReview", spec).await?;
+    let status = review(authenticator, "authentication.k8s.io/v1", "TokenReview", spec).await?;
     if status["authenticated"] != true {
         return Err(StatusCode::UNAUTHORIZED);
     }
@@ -27,7 +32,7 @@ pub async fn authorize_path(client: &Client, token: &str, path: &str) -> Result<
         "extra": user["extra"],
         "nonResourceAttributes": {"verb": "get", "path": path},
     });
-    let status = review(client, "authorization.k8s.io/v1", "SubjectAccessReview", spec).await?;
+    let status = review(authorizer, "authorization.k8s.io/v1", "SubjectAccessReview", spec).await?;
     if status["allowed"] == true { Ok(()) } else { Err(StatusCode::FORBIDDEN) }
 }
 
