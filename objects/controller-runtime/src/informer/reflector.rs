@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::json::{elements, member, parse, parse_identity};
 use crate::api::{Api, ResourceEndpoint};
 use crate::error::status_of;
-use crate::health::{TaskHealth, WorkerPool, supervise};
+use crate::health::{TaskHealth, WATCH_FAILS_AFTER, WorkerPool, supervise};
 use crate::informer::backoff::{DELAY_MAX, WatchBackoff};
 
 /// The maximum backoff while the server is unreachable. It is short, because a retry costs the
@@ -144,6 +144,7 @@ pub(crate) async fn follow_with<K>(
         Reflector { status, ..Reflector::new(reader, endpoint, selector, on_update) };
     let health = supervise::current();
     let mut backoff = WatchBackoff::default();
+    let mut unreported_since = Instant::now();
     loop {
         let had_state = reflector.revision.is_some();
         let began = Instant::now();
@@ -163,6 +164,10 @@ pub(crate) async fn follow_with<K>(
                 health.watch_failing_since.lock().get_or_insert_with(Instant::now);
             }
         }
+        // Even a watch that has ended normally misses changes until it is open again.
+        if !reflector.status.0.swap(true, SeqCst) {
+            unreported_since = Instant::now();
+        }
         let delay_max = match end {
             WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {
                 continue;
@@ -178,24 +183,28 @@ pub(crate) async fn follow_with<K>(
                     continue;
                 }
                 let url = reflector.endpoint.path.as_str();
-                if matches!(error, kube::Error::SerdeError(_)) {
-                    tracing::warn!(url, %error, "cannot read an event of a watch");
-                } else if !had_state && status_of(&error) == Some(404) {
-                    tracing::warn!(
-                        url,
-                        "waiting for a resource that the API server does not serve"
-                    );
-                } else {
-                    tracing::debug!(url, %error, "watch broke off");
-                }
+                log_failure(url, &error, had_state, &mut unreported_since);
                 if status_of(&error).is_some() { DELAY_MAX } else { UNREACHABLE_BACKOFF_MAX }
             }
         };
-        reflector.status.0.store(true, SeqCst);
         tokio::select! {
             () = shutdown.cancelled() => return,
             () = tokio::time::sleep(backoff.next_delay(delay_max)) => {}
         }
+    }
+}
+
+/// Logs the error of a watch. An error that usually passes is a warning only once it has lasted.
+fn log_failure(url: &str, error: &kube::Error, had_state: bool, unreported_since: &mut Instant) {
+    if matches!(error, kube::Error::SerdeError(_)) {
+        tracing::warn!(url, %error, "cannot read an event of a watch");
+    } else if !had_state && status_of(error) == Some(404) {
+        tracing::warn!(url, "waiting for a resource that the API server does not serve");
+    } else if unreported_since.elapsed() >= WATCH_FAILS_AFTER {
+        *unreported_since = Instant::now();
+        tracing::warn!(url, %error, "a watch keeps failing");
+    } else {
+        tracing::debug!(url, %error, "watch broke off");
     }
 }
 
@@ -411,6 +420,7 @@ const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 mod tests {
     use futures::stream::{iter, pending};
     use k8s_openapi::api::core::v1::ConfigMap;
+    use kube::client::Body;
 
     use super::*;
 
@@ -437,6 +447,27 @@ mod tests {
         let end = reflector.drain(Box::pin(stream)).await;
         assert!(end.is_ok());
         began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn watch_that_has_ended_normally_is_failing_until_it_is_open_again() {
+        let metadata =
+            json!({ "resourceVersion": "7", "annotations": { INITIAL_EVENTS_END: "true" } });
+        let object = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata });
+        let mut first = Some(json!({ "type": "BOOKMARK", "object": object }));
+        let server = tower::service_fn(move |_: http::Request<Body>| {
+            let event = first.take();
+            async move {
+                let Some(event) = event else { return std::future::pending().await };
+                tokio::time::advance(WATCH_MIN).await;
+                http::Response::builder().body(Body::from(event.to_string().into_bytes()))
+            }
+        });
+        let api = Api::<ConfigMap>::all(kube::Client::new(server, "default"));
+        let (status, stop) = (WatchStatus::default(), CancellationToken::new());
+        let watch = follow_with_status(api, WatchParams::default(), stop, status.clone(), drop);
+        tokio::time::timeout(WATCH_MIN * 10, watch).await.unwrap_err();
+        assert!(status.is_failing());
     }
 
     #[tokio::test(start_paused = true)]
