@@ -12,6 +12,7 @@
 //!
 //! Must not know: what the keys mean, apart from their namespaces.
 
+mod key_rates;
 mod metric_names;
 mod ready_keys;
 
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use instrumentation::work_queue::{QueueMetrics, RunningItem, WaitingItem};
+use key_rates::KeyRates;
 use parking_lot::Mutex;
 use ready_keys::ReadyKeys;
 use tokio::sync::Notify;
@@ -89,9 +91,9 @@ struct QueueState<T> {
     revisits: HashMap<T, Instant>,
     /// The entries of `delayed` that [`Queue::add_batched`] created.
     batches: HashMap<T, Instant>,
-    /// Keys that were added again while being processed and are now held back by the pacing. They
-    /// stay in `dirty`.
+    /// Keys that the pacing or `rates` holds back. They stay in `dirty`.
     resting: BTreeSet<(Instant, T)>,
+    rates: KeyRates<T>,
     failures: HashMap<T, u32>,
 }
 
@@ -119,6 +121,7 @@ impl<T: QueueKey> Queue<T> {
             revisits: HashMap::new(),
             batches: HashMap::new(),
             resting: BTreeSet::new(),
+            rates: KeyRates::new(),
             failures: HashMap::new(),
         };
         Self {
@@ -306,7 +309,12 @@ impl<T: QueueKey> QueueState<T> {
     }
 
     fn take(&mut self) -> Option<T> {
-        let key = self.ready.take()?;
+        let mut key = self.ready.take()?;
+        while let Err(until) = self.rates.try_take(&key, Instant::now()) {
+            self.ready.release(&key);
+            self.resting.insert((until, key));
+            key = self.ready.take()?;
+        }
         let item = self.dirty.remove(&key).expect("a key waits only once");
         let other = self.working.insert(key.clone(), item.map(WaitingItem::start));
         assert!(other.is_none(), "a key has only one worker");
