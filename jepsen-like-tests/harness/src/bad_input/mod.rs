@@ -84,11 +84,7 @@ impl BadInputOutcome {
 /// Runs every part on fresh servers in `folder`.
 ///
 /// *Errors*: a server could not be started or reached at all.
-pub async fn run(
-    programs: &Programs,
-    folder: &Path,
-    plan: &BadInputPlan,
-) -> Result<BadInputOutcome> {
+pub fn run(programs: &Programs, folder: &Path, plan: &BadInputPlan) -> Result<BadInputOutcome> {
     let wanted = |name: &str| plan.only.as_ref().is_none_or(|only| name.contains(only.as_str()));
     macro_rules! parts {
         ($outcome:ident, $($name:literal: $run:expr;)*) => {{
@@ -105,14 +101,14 @@ pub async fn run(
     let place = |name: &str| folder.join(name);
     // Run the parts in two concurrent groups, because most of the time is spent waiting for servers
     // to start.
-    let one = async {
+    let one = async || {
         parts! { outcome,
             "services": services_part(programs, &place("services"), plan, &mut outcome);
             "tokens": tokens::run(programs, &place("tokens"), &mut outcome);
             "peers": peers::run(programs, &place("peers"), &mut outcome);
         }
     };
-    let other = async {
+    let other = async || {
         parts! { outcome,
             "start": start::run(programs, &place("start"), &mut outcome);
             "data": data_files::run(programs, &place("data"), plan, &mut outcome);
@@ -124,7 +120,7 @@ pub async fn run(
             "sockets": sockets::run(programs, &place("sockets"), plan, &mut outcome);
         }
     };
-    let (one, other) = tokio::join!(one, other);
+    let (one, other) = join_on_threads(one, other);
     let (mut outcome, other) = (one?, other?);
     outcome.passed += other.passed;
     outcome.findings.extend(other.findings);
@@ -139,6 +135,22 @@ pub async fn run(
         }
     }
     Ok(outcome)
+}
+
+/// Runs two groups of checks on separate threads. Some checks block while a command runs, and in a
+/// shared task the other group would measure that time as a member's latency.
+fn join_on_threads<T: Send>(
+    one: impl AsyncFnOnce() -> T,
+    other: impl AsyncFnOnce() -> T + Send,
+) -> (T, T) {
+    let runtime = tokio::runtime::Handle::current();
+    tokio::task::block_in_place(|| {
+        std::thread::scope(|scope| {
+            let other = scope.spawn(|| runtime.block_on(other()));
+            let one = runtime.block_on(one());
+            (one, other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        })
+    })
 }
 
 /// Runs the checks that share one etcd member and one Engram member, which must survive all of
@@ -187,4 +199,17 @@ async fn start_fresh(
     member.start()?;
     member.ready().await?;
     Ok(member)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_group_that_blocks_does_not_delay_the_other() {
+        let (sender, receiver) = mpsc::channel();
+        let blocks = async || receiver.recv_timeout(Duration::from_secs(30)).is_ok();
+        assert_eq!(super::join_on_threads(blocks, async || sender.send(()).is_ok()), (true, true));
+    }
 }

@@ -39,7 +39,7 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
             Ok(())
         }
         Suite::BadInput { scale, only, .. } => {
-            run_bad_input(&programs, &bad_input::BadInputPlan { scale: scale.max(1), only }).await
+            run_bad_input(&programs, &bad_input::BadInputPlan { scale: scale.max(1), only })
         }
         Suite::Snapshots { seed, keys } => {
             run_snapshots(&programs, snapshots::SnapshotsPlan { keys, seed }).await
@@ -248,9 +248,9 @@ async fn run_drill_suite(programs: &Programs, suite: DrillSuite) -> Result<()> {
     }
 }
 
-async fn run_bad_input(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<()> {
+fn run_bad_input(programs: &Programs, plan: &bad_input::BadInputPlan) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let outcome = bad_input::run(programs, folder.path(), plan).await;
+    let outcome = bad_input::run(programs, folder.path(), plan);
     if outcome.as_ref().map_or(true, |outcome| !outcome.findings.is_empty()) {
         println!("the members' files and logs are kept in {}", folder.keep().display());
     }
