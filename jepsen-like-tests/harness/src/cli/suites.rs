@@ -92,12 +92,20 @@ async fn run_bench(
 ) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let table = bench::run(programs, folder.path(), plan).await?;
-    let missed = table.iter().filter(|row| {
+    let (mut passed, mut failed) = (0, 0);
+    for row in &table {
         let least = wanted.iter().find(|(name, _)| row.name() == *name).and_then(|it| it.1);
-        least.is_some_and(|least| row.times_better() < least) || fail_if_behind && row.is_behind()
-    });
-    let failed = missed.count();
-    finish("bench", (table.len() - failed) as u64, failed as u64, "engram-harness bench")
+        if least.is_some_and(|it| row.times_better() < it) || fail_if_behind && row.is_behind() {
+            failed += 1;
+        } else if least.is_some() || fail_if_behind {
+            passed += 1;
+        }
+    }
+    // A row without a threshold is not a test. If no row has one, the only test is that they ran.
+    if passed + failed == 0 && !table.is_empty() {
+        passed = 1;
+    }
+    finish("bench", passed, failed, "engram-harness bench")
 }
 
 async fn run_rounds(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
