@@ -3,7 +3,7 @@
 use credentials::Certificate;
 use serde_json::{Value, json};
 
-use super::rig::{Client, Rig, read_kubeconfig};
+use super::rig::{Client, Rig, eventually, read_kubeconfig};
 use super::x509::{DAY, Issuer, Pair, cn, now, org, to_base64};
 
 const ADMIN: &str = "engram-admin system:masters";
@@ -92,6 +92,29 @@ async fn an_operators_certificates_and_kubeconfigs_are_never_replaced() {
     rig.write("pki/admin.kubeconfig", "users: [{name: engram-admin, user: {token: mine}}]\n");
     rig.write("pki/controllers.kubeconfig", "not: [YAML");
     start_without_changes(&rig, "--generate-kubelet-certs --generate-front-proxy-certs").await;
+}
+
+#[tokio::test]
+async fn the_generated_certificate_for_kubelets_may_only_call_kubelets() {
+    let (rig, ca) = (Rig::start().await, Issuer::new("engram-ca"));
+    let midnight = now() / DAY * DAY;
+    let subject = [org("system:masters"), cn("kube-apiserver-kubelet-client")];
+    let released = ca.issue_during(&subject, midnight - DAY..midnight + 364 * DAY);
+    rig.write_pair("pki/ca", &ca.pair);
+    rig.write_pair("pki/apiserver-kubelet-client", &released);
+    let _server = rig.apiserver("--generate-kubelet-certs --authorization-mode=Node,RBAC").await;
+
+    let file = |ending: &str| rig.cert_dir()[&format!("apiserver-kubelet-client.{ending}")].clone();
+    let pair = Pair { certificate: file("crt"), key: file("key") };
+    let mut client = Client::connect(rig.port, Some(&ca.pair.certificate), Some(&pair)).await;
+    assert_eq!(client.get("/api/v1/secrets").await.0, 403);
+    let exec = json!({"verb": "create", "resource": "nodes", "subresource": "proxy"});
+    let review = json!({"spec": {"resourceAttributes": exec}});
+    let line = "POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    eventually("the certificate may call kubelets", async || {
+        (client.send(line, &[], &review).await.1["status"]["allowed"] == true).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]

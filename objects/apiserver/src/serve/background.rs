@@ -33,7 +33,11 @@ async fn run_compactor(registry: &Registry, store: &Arc<dyn Storage>, interval: 
 }
 
 /// Runs the server's own controllers, and completes the startup steps that depend on them.
-pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
+pub(super) async fn run_controllers(
+    state: Arc<ApiState>,
+    steps: StartupSteps,
+    kubelet_user: Option<&'static str>,
+) {
     let (registry, aggregator) = (Arc::clone(&state.registry), Arc::clone(&state.aggregator));
     let (ready, routed) = tokio::sync::oneshot::channel();
     let extensions =
@@ -64,7 +68,7 @@ pub(super) async fn run_controllers(state: Arc<ApiState>, steps: StartupSteps) {
     let roles = async {
         caches.await;
         if let Some(step) = roles {
-            bootstrap::roles::reconcile(of_roles, step).await;
+            bootstrap::roles::reconcile(of_roles, kubelet_user, step).await;
         }
     };
     // Order: no request needs these objects, so startup does not wait for them to be written.

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use api_base::access::user::{MASTERS, User};
+use api_base::access::user::User;
 use api_base::calls::NodeCaller;
 use credentials::reload::{FileError, PairFiles};
 
@@ -12,6 +12,8 @@ use super::pki::{self, Pki, PkiError};
 
 /// The name of the kubelet client certificate's files. Compat: the name that kubeadm uses.
 const CLIENT: &str = "apiserver-kubelet-client";
+/// The user of that certificate. Its only role is `system:kubelet-api-admin`.
+const CLIENT_USER: &str = "kube-apiserver-kubelet-client";
 /// The default node address types, in order of preference. Compat: kube-apiserver's order.
 const ADDRESS_TYPES: [&str; 5] =
     ["Hostname", "InternalDNS", "InternalIP", "ExternalDNS", "ExternalIP"];
@@ -21,7 +23,7 @@ const ADDRESS_TYPES: [&str; 5] =
 pub struct KubeletOptions {
     /// The client certificate that is presented to kubelets.
     pub client: Option<PairFiles>,
-    /// Whether to use an administrator certificate from the server's own CA instead of `client`.
+    /// Whether to use a certificate from the server's own CA instead of `client`.
     pub generates_client: bool,
     /// The CA file for verifying kubelet certificates. If it is not set, any certificate is
     /// accepted.
@@ -48,6 +50,11 @@ impl Default for KubeletOptions {
 }
 
 impl KubeletOptions {
+    /// Returns the user of the client certificate, if the server generates that certificate.
+    pub(super) fn generated_user(&self) -> Option<&'static str> {
+        self.generates_client.then_some(CLIENT_USER)
+    }
+
     /// Builds the kubelet client. *Errors*: a certificate or the key is invalid, or they do not
     /// match.
     pub(super) fn caller(&self, cert_dir: &Path) -> Result<NodeCaller, FileError> {
@@ -60,5 +67,5 @@ impl KubeletOptions {
 
 /// Issues the client certificate that is presented to kubelets.
 pub(super) fn issue(pki: &Pki) -> Result<(), PkiError> {
-    pki.client(CLIENT, &User::named("kube-apiserver-kubelet-client", MASTERS)).map(drop)
+    pki.client(CLIENT, &User { name: CLIENT_USER.to_owned(), ..User::default() }).map(drop)
 }

@@ -182,7 +182,10 @@ impl Pki {
         };
         let is_suitable =
             request.names.iter().all(|it| leaf.names.contains(it)) && leaf.is_signed_by(&self.ca);
-        let is_due = self.due_at_s(leaf).is_some_and(|due| due <= now());
+        // Compat: up to 0.3.0, the certificate for kubelets was in `system:masters`.
+        let has_extra_group =
+            leaf.subject.organizations().iter().any(|it| !request.organizations.contains(it));
+        let is_due = has_extra_group || self.due_at_s(leaf).is_some_and(|due| due <= now());
         if (is_suitable && !is_due) || self.ca_key.is_none() {
             warn_of_expiry(leaf, &path);
             return Ok(pair);

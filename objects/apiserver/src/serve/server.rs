@@ -163,7 +163,8 @@ pub fn serve_connections(
     let assumed = cluster_assumptions(&identity, ranges, options.advertise, public, heartbeat);
     let maintaining =
         bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
-    let controllers = background::run_controllers(Arc::clone(&state), steps.clone());
+    let kubelet_user = options.kubelets.generated_user();
+    let controllers = background::run_controllers(Arc::clone(&state), steps.clone(), kubelet_user);
     let cas = identity.client_cas.clone();
     let serving = rest::serve(incoming, Arc::new(move || tls.config(cas.current())), state);
     let renewing = identity.keep_renewed(issuance);

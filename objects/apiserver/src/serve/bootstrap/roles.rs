@@ -43,13 +43,27 @@ enum RoleChange {
 }
 
 /// Reconciles all default roles and bindings, retrying until it succeeds. Then marks `step` as
-/// done.
-pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<StartupStep>) {
+/// done. `kubelet_user` is the user of the certificate for kubelets, if the server generates it.
+pub(in crate::serve) async fn reconcile(
+    registry: Arc<Registry>,
+    kubelet_user: Option<&str>,
+    step: Arc<StartupStep>,
+) {
     loop {
-        let own = OWN_ACCOUNTS.map(|(name, account, role)| binding(name, account, role));
+        let own = OWN_ACCOUNTS.map(|(name, account, role)| {
+            let subject =
+                json!({"kind": "ServiceAccount", "namespace": "kube-system", "name": account});
+            binding(name, &subject, role)
+        });
+        let kubelets = kubelet_user.map(|name| {
+            let subject =
+                json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": name});
+            binding("engram:kubelet-client", &subject, "system:kubelet-api-admin")
+        });
         let objects = roles::builtin()
             .into_iter()
             .chain(own)
+            .chain(kubelets)
             .map(|object| reconcile_object(&registry, object));
         match futures::future::try_join_all(objects).await {
             Ok(_) => return step.done(),
@@ -61,13 +75,13 @@ pub(in crate::serve) async fn reconcile(registry: Arc<Registry>, step: Arc<Start
     }
 }
 
-fn binding(name: &str, account: &str, role: &str) -> Value {
+fn binding(name: &str, subject: &Value, role: &str) -> Value {
     json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "ClusterRoleBinding",
         "metadata": {"name": name, "annotations": {AUTO_UPDATE: "true"}},
         "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role},
-        "subjects": [{"kind": "ServiceAccount", "namespace": "kube-system", "name": account}],
+        "subjects": [subject],
     })
 }
 
