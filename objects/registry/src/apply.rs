@@ -86,7 +86,7 @@ impl Registry {
         bytes: &[u8],
         options: &PatchOptions,
     ) -> Result<ApplyRequest<'a>, Status> {
-        let DecodedDocument { value, duplicates } = read(bytes)?;
+        let DecodedDocument { value, duplicates, .. } = read(bytes)?;
         let now = self.seams().now_text();
         let author = Author::from_request(context, target, &options.write.field_manager, now);
         Ok(ApplyRequest {

@@ -66,6 +66,9 @@ pub struct DecodedDocument {
     /// The warnings about duplicate keys: `duplicate field "spec.replicas"` for JSON, `line 6: key
     /// "foo" already set in map` for YAML. Each warning appears once, in document order.
     pub duplicates: Vec<String>,
+    /// The first line at which a YAML mapping repeats the key `apiVersion`, as it does if two
+    /// objects lack a separator.
+    pub second_object_line: Option<usize>,
 }
 
 /// An error for a document that cannot be decoded. It results in 400 BadRequest for any kind of

@@ -70,9 +70,22 @@ fn parse_section(text: &str) -> Result<Vec<DecodedDocument>> {
     documents.push(decode::yaml(&text.as_bytes()[start..], Limits::default())?);
     // Without a marker between two documents, the second would silently replace the first. Other
     // duplicates are accepted, as by kubectl, because a merge key can cause them.
-    let mut duplicates = documents.iter().flat_map(|document| &document.duplicates);
-    if let Some(duplicate) = duplicates.find(|it| it.contains("\"apiVersion\"")) {
-        bail!("{duplicate}; separate objects by a line with ---");
+    if let Some(line) = documents.iter().find_map(|document| document.second_object_line) {
+        bail!(
+            "line {line}: key \"apiVersion\" already set in map; \
+             separate objects by a line with ---"
+        );
     }
     Ok(documents)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_missing_separator_is_reported_after_any_number_of_duplicate_keys() {
+        let object = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata:\n";
+        let text = [object, &"  key: value\n".repeat(200), object].concat();
+        let error = super::parse(text.as_bytes()).map(drop).expect_err("two objects");
+        assert!(format!("{error:#}").contains("line 205: key \"apiVersion\""), "{error:#}");
+    }
 }

@@ -31,7 +31,11 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
             Some(number) => Err(DecodeError::Json(format!(
                 "json: cannot unmarshal number {number} into Go value of type float64"
             ))),
-            None => Ok(DecodedDocument { value, duplicates: reader.duplicates }),
+            None => Ok(DecodedDocument {
+                value,
+                duplicates: reader.duplicates,
+                second_object_line: None,
+            }),
         },
         Some(_) => Err(reader.unexpected("after top-level value")),
     }

@@ -46,12 +46,17 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
         anchors: HashMap::new(),
         names: HashMap::new(),
         duplicates: Vec::new(),
+        second_object_line: None,
     };
     let value = match loader.next()? {
         (Event::StreamEnd, _) => Value::Null,
         (event, line) => loader.node(event, line)?,
     };
-    Ok(DecodedDocument { value, duplicates: loader.duplicates })
+    Ok(DecodedDocument {
+        value,
+        duplicates: loader.duplicates,
+        second_object_line: loader.second_object_line,
+    })
 }
 
 /// Decodes the text as UTF-16 or UTF-8, according to its byte order mark, and drops the mark.
@@ -119,6 +124,7 @@ struct Loader<'a> {
     anchors: HashMap<usize, Anchor>,
     names: HashMap<usize, String>,
     duplicates: Vec<String>,
+    second_object_line: Option<usize>,
 }
 
 /// An anchored value, and the cost of each alias to it.
@@ -251,6 +257,9 @@ impl Loader<'_> {
             let (name, display) = key_name(key, &value)?;
             if object.contains_key(&name) && self.duplicates.len() < self.limits.duplicates_max {
                 self.duplicates.push(format!("line {line}: key {display} already set in map"));
+            }
+            if name == "apiVersion" && object.contains_key(&name) {
+                self.second_object_line.get_or_insert(line);
             }
             object.insert(name, value);
         }
