@@ -12,7 +12,7 @@ use api_base::tables::read::{items, text};
 use api_base::validation::at::At;
 use credentials::reload::{FileError, FileReader, Reloading};
 use resources::KINDS;
-use resources::admissionregistration::{GROUP, RESERVED_MESSAGE, RESERVED_SUFFIX};
+use resources::admissionregistration::{GROUP, RESERVED_SUFFIX, reject_reserved_name};
 use schema::decode::{self, DecodeError, Limits};
 use schema::types::Schema;
 use schema::{Value, typed};
@@ -182,7 +182,10 @@ fn validate(object: &Value, kind: &str) -> Result<(), InvalidManifest> {
     let name = text(object, "metadata.name").to_owned();
     let mut errors = FieldErrors::new();
     KINDS.get(GROUP, kind).hooks.validate_create(&At::root(object), false, &mut errors);
-    let errors = errors.iter().filter(|error| error.detail != RESERVED_MESSAGE);
+    // Only the API rejects the reserved names.
+    let mut waived = FieldErrors::new();
+    reject_reserved_name(&At::root(object), &mut waived);
+    let errors = errors.iter().filter(|error| waived.iter().all(|it| it != *error));
     if let Some(message) = aggregated(errors.map(ToString::to_string)) {
         return Err(InvalidManifest::Validation(name, message));
     }

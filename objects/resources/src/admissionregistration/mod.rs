@@ -24,11 +24,11 @@ pub const GROUP: &str = "admissionregistration.k8s.io";
 /// The end of the name of every object in a static manifest.
 pub const RESERVED_SUFFIX: &str = ".static.k8s.io";
 /// The detail of the validation error for a name with that suffix.
-pub const RESERVED_MESSAGE: &str = "names ending with \".static.k8s.io\" are reserved for static \
+const RESERVED_MESSAGE: &str = "names ending with \".static.k8s.io\" are reserved for static \
     manifest-based configurations and cannot be managed via the API";
 
 /// Rejects the names that Kubernetes reserves for configurations loaded from static manifests.
-fn reject_reserved_name(object: &At, errors: &mut FieldErrors) {
+pub fn reject_reserved_name(object: &At, errors: &mut FieldErrors) {
     let name = object.at("metadata.name");
     if name.text().ends_with(RESERVED_SUFFIX) {
         name.invalid(errors, RESERVED_MESSAGE);
