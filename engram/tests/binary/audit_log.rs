@@ -69,7 +69,7 @@ async fn audit_log_records_users_and_actions_but_not_secret_data() {
 }
 
 #[tokio::test]
-async fn nested_branch_that_does_not_run_hides_no_write() {
+async fn nested_transactions_that_write_nothing_hide_no_write() {
     let shell = Shell::new();
     let member = shell.member(&[free_ports()], 0, "--audit-log-path=audit").await;
     let wrap = |operation| pb::RequestOp { request: Some(operation) };
@@ -77,12 +77,17 @@ async fn nested_branch_that_does_not_run_hides_no_write() {
     let failure = vec![wrap(Operation::RequestDeleteRange(delete)); 100];
     let nested = pb::TxnRequest { failure, ..Default::default() };
     let put = pb::PutRequest { key: "/applied".into(), ..Default::default() };
-    let success = vec![wrap(Operation::RequestTxn(nested)), wrap(Operation::RequestPut(put))];
+    let empty = (0..3).fold(pb::TxnRequest::default(), |inner, _| pb::TxnRequest {
+        success: vec![wrap(Operation::RequestTxn(inner)); 24],
+        ..Default::default()
+    });
+    let [nested, empty] = [nested, empty].map(Operation::RequestTxn);
+    let success = [nested, empty, Operation::RequestPut(put)].map(wrap).into();
     member.kv().await.txn(pb::TxnRequest { success, ..Default::default() }).await.unwrap();
     let read_log = || std::fs::read_to_string(shell.path("audit")).expect("a log");
     wait_until("the line", async || read_log().ends_with('\n')).await;
     let txn: Value = serde_json::from_str(&read_log()).unwrap();
-    assert_eq!(txn["success"][1]["key"], "/applied");
+    assert_eq!(txn["success"].as_array().unwrap().last().unwrap()["key"], "/applied");
     assert!(txn["omitted_writes"].is_u64() && txn["revision"].is_u64());
 }
 

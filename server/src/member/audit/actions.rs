@@ -158,6 +158,8 @@ impl TxnDescription {
         response: Option<&ResponseOp>,
         has_run: bool,
     ) -> Option<Value> {
+        // Nested transactions that write nothing must not displace the writes that ran.
+        let has_run = has_run && may_write(operation, response);
         if self.bytes_left[usize::from(has_run)] == 0 {
             self.omitted += count_writes(operation);
             return None;
@@ -180,6 +182,17 @@ impl TxnDescription {
     fn spend(&mut self, has_run: bool, bytes: usize) {
         let left = &mut self.bytes_left[usize::from(has_run)];
         *left = left.saturating_sub(bytes);
+    }
+}
+
+/// Returns whether an operation has run a write, or, without its response, whether it has one.
+fn may_write(operation: &RequestOp, response: Option<&ResponseOp>) -> bool {
+    match (&operation.request, response.and_then(|it| it.response.as_ref())) {
+        (Some(Operation::RequestTxn(request)), Some(Outcome::ResponseTxn(response))) => {
+            let branch = if response.succeeded { &request.success } else { &request.failure };
+            branch.iter().zip(&response.responses).any(|(it, result)| may_write(it, Some(result)))
+        }
+        _ => count_writes(operation) > 0,
     }
 }
 
