@@ -1,8 +1,6 @@
 //! Prints the page `docs/compatibility/flags.md`, for `cargo xtask generate`.
 #![expect(clippy::print_stdout, reason = "prints the generated page")]
 
-mod proofs;
-
 use engram_server::config::{FLAGS, Treatment};
 
 fn main() {
@@ -19,10 +17,9 @@ fn flags_page() -> String {
          start. Every flag is also read from its variable, such as `ETCD_DATA_DIR` for\n\
          `--data-dir`, and the flag takes precedence.\n\
          \n\
-         *Shown by* names a test of the flag's effect. Where it is empty, only parsing is tested.\n\
          `cargo xtask generate` writes this page from `server/src/config/flags.rs`.\n\n\
-         | flag | default | state | note | shown by |\n\
-         |---|---|---|---|---|\n",
+         | flag | default | state | note |\n\
+         |---|---|---|---|\n",
     );
     for flag in FLAGS {
         let (state, note) = match flag.treatment {
@@ -34,12 +31,7 @@ fn flags_page() -> String {
             "" => String::new(),
             value => format!("`{value}`"),
         };
-        let proof_cell = proofs::test_for_flag(flag.name).map(|proof| format!("`{proof}`"));
-        let proof_cell = proof_cell.unwrap_or_default();
-        page.push_str(&format!(
-            "| `--{}` | {default} | {state} | {note} | {proof_cell} |\n",
-            flag.name
-        ));
+        page.push_str(&format!("| `--{}` | {default} | {state} | {note} |\n", flag.name));
     }
     page
 }
