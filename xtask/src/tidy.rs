@@ -16,8 +16,6 @@ mod kinds;
 mod proofs;
 mod skips;
 mod text;
-mod third_party;
-mod type_names;
 pub(crate) mod wrap;
 
 #[cfg(test)]
@@ -50,8 +48,6 @@ pub(crate) enum Rule {
     Header,
     /// A file or module has a meaningless name, such as `utils`.
     Name,
-    /// Four or more files define a type of the same name.
-    TypeName,
     /// Two top-level modules of a crate import each other.
     ModuleCycle,
     /// A public function returns a `String` as its error.
@@ -159,17 +155,15 @@ pub(crate) fn check(root: &Path) -> Result<Findings> {
 /// Checks the source files.
 fn check_files(root: &Path) -> Result<Findings> {
     let mut findings = Findings::default();
-    let mut type_names = type_names::TypeNames::default();
     let mut imports = cycles::ModuleImports::default();
     let needs = skips::KnownNeeds::read(root)?;
     for (path, text) in sources(root)? {
         findings.files += 1;
         text::check(&path, &text, &mut findings);
         if path.ends_with(".rs") {
-            code::check(&path, &text, &needs, &mut type_names, &mut imports, &mut findings);
+            code::check(&path, &text, &needs, &mut imports, &mut findings);
         }
     }
-    type_names.check(&mut findings);
     imports.check(&mut findings);
     Ok(findings)
 }

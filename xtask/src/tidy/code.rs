@@ -14,7 +14,6 @@ use super::bans::BANS;
 use super::crates::crate_of;
 use super::cycles::ModuleImports;
 use super::skips::{self, KnownNeeds};
-use super::type_names::TypeNames;
 use super::{Findings, Rule, field_names, kinds};
 
 /// The maximum number of lines in a function, from `fn` to its closing brace.
@@ -44,7 +43,6 @@ pub(super) fn check(
     path: &str,
     text: &str,
     needs: &KnownNeeds,
-    type_names: &mut TypeNames,
     imports: &mut ModuleImports,
     findings: &mut Findings,
 ) {
@@ -56,7 +54,6 @@ pub(super) fn check(
             return;
         }
     };
-    type_names.add(path, &file);
     let crate_name = crate_of(path).map_or("", |krate| krate.name);
     let in_tests = is_test_file(path) || file.attrs.iter().any(is_test_attribute);
     skips::check(path, &file, in_tests, needs, findings);

@@ -9,8 +9,20 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
 use super::crates::{CRATES, Crate, crate_named};
-use super::third_party::{CrateOwner, THIRD_PARTY};
 use super::{Findings, Rule};
+
+const API_CLIENTS: &[&str] = &["controller_runtime", "scheduler", "simulated_nodes", "controllers"];
+
+/// The third-party crates that shape the design, with the crates that hide them from all others.
+const OWNERS: &[(&str, &[&str])] = &[
+    ("openraft", &["raft"]),
+    ("openraft-rt", &["raft"]),
+    ("rocksdb", &["store_rocks"]),
+    ("bincode", &["store", "raft"]),
+    ("object_store", &["archive"]),
+    ("kube", API_CLIENTS),
+    ("k8s-openapi", API_CLIENTS),
+];
 
 /// How a dependency is declared.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,22 +114,10 @@ fn check_dependency(
         }
         return;
     }
-    let Some((_, owner)) = THIRD_PARTY.iter().find(|(name, _)| *name == uses) else {
-        let message = format!("`{uses}` has no owner: add it to xtask/src/tidy/third_party.rs");
-        findings.add(Rule::Owner, place, 0, message);
-        return;
-    };
-    let allowed = match owner {
-        CrateOwner::Anyone => true,
-        CrateOwner::Only(crates) => crates.contains(&krate.name),
-        CrateOwner::Tests(crates) => kind == DependencyKind::Test && crates.contains(&krate.name),
-        CrateOwner::OnlyAndTests(crates, tests) => {
-            crates.contains(&krate.name)
-                || kind == DependencyKind::Test && tests.contains(&krate.name)
-        }
-    };
-    if !allowed {
-        let message = format!("{} may not use `{uses}`; its owners: {owner:?}", krate.name);
+    if let Some((_, owners)) = OWNERS.iter().find(|(name, _)| *name == uses)
+        && !owners.contains(&krate.name)
+    {
+        let message = format!("{} may not use `{uses}`; its owners: {owners:?}", krate.name);
         findings.add(Rule::Owner, place, 0, message);
     }
 }
@@ -145,15 +145,7 @@ pub(crate) fn table() -> String {
 /// Renders the table of third-party crates and their owners for `docs/ARCHITECTURE.md`.
 pub(crate) fn owners() -> String {
     let mut table = String::from("| third-party crate | may be used by |\n|---|---|\n");
-    for (name, owner) in THIRD_PARTY {
-        let (crates, tests) = match owner {
-            CrateOwner::Anyone => continue,
-            CrateOwner::Only(crates) => (*crates, &[][..]),
-            CrateOwner::Tests(tests) => (&[][..], *tests),
-            CrateOwner::OnlyAndTests(crates, tests) => (*crates, *tests),
-        };
-        let tests = tests.iter().map(|name| format!("{name} (tests)"));
-        let crates: Vec<String> = crates.iter().map(|&name| name.to_owned()).chain(tests).collect();
+    for (name, crates) in OWNERS {
         table += &format!("| `{name}` | {} |\n", crates.join(", "));
     }
     table

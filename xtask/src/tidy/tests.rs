@@ -58,7 +58,7 @@ fn clean_tree() -> TempDir {
     write(root, "store/Cargo.toml", &manifest("engram-store", proto));
     write(root, "raft/Cargo.toml", &manifest("engram-raft", proto));
     for folder in ["proto/messages", "store", "raft"] {
-        write(root, &format!("{folder}/src/lib.rs"), &file("fn nothing() {}\nstruct Thrice;"));
+        write(root, &format!("{folder}/src/lib.rs"), &file("fn nothing() {}"));
     }
     write(root, "store/src/upper.rs", &file("use crate::lower::Item;"));
     let summary = "# Summary\n\n[A page](page.md)\n[Proven](compatibility/proven.md)\n";
@@ -88,13 +88,11 @@ fn long(lines: usize) -> String {
 fn manifest_seeds() -> Vec<Seed> {
     let upward = "[dependencies]\nengram-raft = { path = \"../raft\" }";
     let registry = "[dependencies]\nrocksdb = \"0.25\"";
-    let unknown = "[dependencies]\nleft-pad = \"1\"";
     let unlinted = manifest("engram-store", "").replace("[lints]\nworkspace = true\n", "");
     vec![
         seed(Rule::Dependency, "store/Cargo.toml", manifest("engram-store", upward)),
         seed(Rule::Dependency, "store/Cargo.toml", manifest("engram-cupboard", "")),
         seed(Rule::Owner, "store/Cargo.toml", manifest("engram-store", registry)),
-        seed(Rule::Owner, "store/Cargo.toml", manifest("engram-store", unknown)),
         seed(Rule::UnusedDependency, "Cargo.toml", workspace("left-pad = \"1\"")),
         seed(Rule::Lints, "store/Cargo.toml", unlinted),
     ]
@@ -154,8 +152,6 @@ fn code_seeds() -> Vec<Seed> {
             "store/src/a.rs",
             file("use std::collections::{BTreeMap, HashMap};"),
         ),
-        seed(Rule::TypeName, "raft/src/a.rs", file("enum Thrice {}")),
-        seed(Rule::TypeName, "raft/src/a.rs", file("fn a() { type Thrice = u8; }")),
         seed(Rule::Exit, "raft/src/a.rs", file("fn a() { std::process::exit(1) }")),
         seed(Rule::Codec, "raft/src/a.rs", file("fn a() { bincode::encode(b); }")),
         seed(Rule::KindName, "objects/apiserver/src/a.rs", file("fn a() { b(\"pods\"); }")),
@@ -214,7 +210,6 @@ fn allowed_code_that_resembles_a_violation_passes() {
     let innocent = "\
 /// The clock's `Instant::now` appears only in a comment, and so does `unwrap()`.
 fn a(b: Option<u8>) -> u8 { b.unwrap_or_default() }
-impl C for D { type Thrice = u8; }
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
