@@ -11,6 +11,7 @@ TARGET ?=
 ROUNDS ?= 30
 PART ?=
 FRESH ?=
+MINUTES ?=
 WHAT ?=
 ROW ?=
 ARGS ?=
@@ -36,8 +37,8 @@ check: ## run rustfmt, clippy, tidy, and the tests that need no third-party prog
 test: ## run `make check`, all Rust tests, and a sample of the suites
 	@ENGRAM_BUILD=dev $(ready) build/mirror.sh cargo xtask test
 
-long: ## run all suites in full (takes hours; resumes unless FRESH=1); PART=list lists them, PART=3 or PART=drills selects
-	@$(ready) build/mirror.sh cargo xtask long $(if $(FRESH),--fresh) $(PART)
+long: ## run all suites in full (takes hours, or MINUTES=n; resumes unless FRESH=1); PART=list lists them, PART=3 or PART=drills selects
+	@$(ready) build/mirror.sh cargo xtask long $(if $(FRESH),--fresh) $(if $(MINUTES),--minutes=$(MINUTES)) $(PART)
 
 fix: ## format the code, apply clippy's fixes, and regenerate the generated pages
 	@$(ready) cargo xtask fix

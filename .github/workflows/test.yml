@@ -4,6 +4,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 1 * * *"
   workflow_dispatch:
     inputs:
       part:
@@ -14,13 +16,13 @@ permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.ref }}-${{ inputs.part }}
+  group: ${{ github.event_name }}-${{ github.ref }}-${{ inputs.part }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   test:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: ${{ github.event_name == 'schedule' && 330 || 180 }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -45,8 +47,16 @@ jobs:
             ~/.cache/engram/*
             !~/.cache/engram/target
             !~/.cache/engram/source*
+            !~/.cache/engram/last-passes.json
           key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}-${{ inputs.part }}
           restore-keys: engram-
+
+      - name: Restore the times at which the suites last passed
+        uses: actions/cache/restore@v4
+        with:
+          path: ~/.cache/engram/last-passes.json
+          key: last-passes-
+          restore-keys: last-passes-
 
       # Ubuntu's etcd has fixed the faults that the suite "known faults" looks for.
       - name: Unpack Debian 12's etcd
@@ -62,5 +72,14 @@ jobs:
         run: |
           target=(test)
           [ -z "$PART" ] || target=(long "PART=$PART")
+          [ "$GITHUB_EVENT_NAME" != schedule ] || target=(long MINUTES=120)
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make "${target[@]}"
           sudo chown -R "$USER" ~/.cache/engram
+
+      # A suite that fails must not make the next run repeat those that passed.
+      - name: Save the times at which the suites last passed
+        if: always() && github.event_name == 'schedule'
+        uses: actions/cache/save@v4
+        with:
+          path: ~/.cache/engram/last-passes.json
+          key: last-passes-${{ github.run_id }}-${{ github.run_attempt }}

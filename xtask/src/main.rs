@@ -21,7 +21,7 @@ cargo xtask <command>
   tidy            dependencies, owners, limits, forbidden calls, documents
   check           formatting, tidy, clippy, and the tests that need only the build
   test            `check`, all other Rust tests, and a sample of the suites
-  long [--fresh] [PART...]
+  long [--fresh] [--minutes=N] [PART...]
                   everything, or suites by part number or name; `long list` lists them
   release-check [PART...]
                   the suites of a release, on ENGRAM_BIN and ENGRAM_DIST

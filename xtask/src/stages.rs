@@ -1,7 +1,7 @@
 //! The stages of `make check`, `make test`, `make long` and `make release-check`, in order.
 //!
-//! Invariants: a stage that fails does not keep the next from running, unless nothing could run
-//! without it; a suite that does not run has a row in the report, with the reason.
+//! Invariants: a stage that fails does not keep the next from running, unless it is the build or a
+//! check of the source; a suite that does not run has a row in the report, with the reason.
 
 mod cargo_tests;
 mod checks;
@@ -10,11 +10,13 @@ mod lanes;
 mod needs;
 mod progress;
 mod report;
+mod rotation;
 mod run;
 mod suite;
 mod suites;
 
 use std::path::{Path, PathBuf};
+use std::time::{Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 
@@ -22,6 +24,7 @@ use cargo_tests::TestGroup;
 use needs::{Availability, Provider};
 use progress::Progress;
 use report::StageReport;
+use rotation::{LastPasses, TimeBudget};
 use run::{Stage, StageOutcome, run_program};
 use suite::Suite;
 use suites::SUITES;
@@ -46,8 +49,9 @@ pub(crate) enum Tier {
 pub(crate) fn check(root: &Path) -> Result<bool> {
     let mut report = StageReport::start();
     let mut provider = Provider::new(root, Tier::Check)?;
-    checks::source(root, &mut report);
-    report.add(TestGroup::InProcess.name(), TestGroup::InProcess.run(root, &mut provider));
+    if checks::source(root, &mut report) {
+        report.add(TestGroup::InProcess.name(), TestGroup::InProcess.run(root, &mut provider));
+    }
     Ok(report.print())
 }
 
@@ -55,8 +59,10 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
 pub(crate) fn test(root: &Path) -> Result<bool> {
     let mut report = StageReport::start();
     let mut provider = Provider::new(root, Tier::Test)?;
+    if !checks::source(root, &mut report) {
+        return Ok(report.print());
+    }
     let mut prefetch = provider.prefetch()?;
-    checks::source(root, &mut report);
     let is_built = report.check("build", || {
         let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
         Ok(run_program(root, "cargo", &tests)? && build_suites(root, "dev")?)
@@ -97,7 +103,14 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
 
 /// Runs everything, or the suites that the arguments select. Resumes an unfinished run.
 pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
-    let selectors: Vec<String> = arguments.iter().filter(|it| *it != "--fresh").cloned().collect();
+    let (mut selectors, mut is_fresh, mut budget) = (Vec::new(), false, None);
+    for argument in arguments {
+        match argument.strip_prefix("--minutes=") {
+            Some(minutes) => budget = Some(TimeBudget::parse(minutes)?),
+            None if argument == "--fresh" => is_fresh = true,
+            None => selectors.push(argument.clone()),
+        }
+    }
     if selectors == ["list"] {
         println!("part minutes  suite");
         for (part, suite) in suites::with_parts() {
@@ -105,18 +118,25 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
         }
         return Ok(true);
     }
-    let suites = suites::select(&selectors)?;
-    let groups = if selectors.is_empty() { &TEST_GROUPS[..] } else { &[] };
+    let mut suites = suites::select(&selectors)?;
+    budget.map_or(Ok(()), |budget| budget.check_fits_any(&suites))?;
+    let cache = std::env::var_os("ENGRAM_CACHE").map_or_else(|| target(root), PathBuf::from);
+    let mut passes = LastPasses::load(cache.join("last-passes.json"));
+    passes.sort(&mut suites);
+    let is_whole = selectors.is_empty() && budget.is_none();
+    let groups = if is_whole { &TEST_GROUPS[..] } else { &[] };
     let mut names: Vec<&str> = groups.iter().map(|group| group.name()).collect();
     names.extend(suites.iter().map(|suite| suite.name));
     let mut report = StageReport::start();
     let mut provider = Provider::new(root, Tier::Long)?;
     let mut progress = Progress::load(root, target(root).join("long-progress.json"))?;
-    if selectors.len() < arguments.len() {
+    if is_fresh {
         progress.forget(&names)?;
     }
-    if selectors.is_empty() {
-        checks::source(root, &mut report);
+    if is_whole {
+        if !checks::source(root, &mut report) {
+            return Ok(report.print());
+        }
         report.check("rustdoc", || checks::rustdoc(root));
     }
     if report.check("build", || build_suites(root, "quick")) {
@@ -124,8 +144,16 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
             let run = || group.run(root, &mut provider);
             report.add(group.name(), progress.resume(group.name(), run));
         }
+        let started = Instant::now();
         for suite in suites {
-            let run = || run_suite(root, suite, Tier::Long, &mut provider);
+            let run = || {
+                if budget.is_some_and(|budget| !budget.fits(suite, started.elapsed())) {
+                    return Ok(StageOutcome::not_run("it does not fit into MINUTES".to_owned()));
+                }
+                let outcome = run_suite(root, suite, Tier::Long, &mut provider)?;
+                passes.record(suite.name, outcome.count, SystemTime::now())?;
+                Ok(outcome)
+            };
             report.add(suite.name, progress.resume(suite.name, run));
         }
     }

@@ -7,13 +7,14 @@ use anyhow::Result;
 use super::report::StageReport;
 use super::run::{run_program, run_with_env};
 
-/// Checks the formatting, the repository's own rules and clippy's lints.
-pub(crate) fn source(root: &Path, report: &mut StageReport) {
-    report.check("formatting", || run_program(root, "cargo", &["fmt", "--all", "--check"]));
-    report.check("tidy", || crate::tidy::run(root));
+/// Checks the formatting, the repository's own rules and clippy's lints. Stops at the first
+/// failure, and returns whether all passed.
+pub(crate) fn source(root: &Path, report: &mut StageReport) -> bool {
     let clippy =
         ["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--", "-D", "warnings"];
-    report.check("clippy", || run_program(root, "cargo", &clippy));
+    report.check("formatting", || run_program(root, "cargo", &["fmt", "--all", "--check"]))
+        && report.check("tidy", || crate::tidy::run(root))
+        && report.check("clippy", || run_program(root, "cargo", &clippy))
 }
 
 /// Checks the links and the markup of documentation comments, with the lowest CPU priority.
