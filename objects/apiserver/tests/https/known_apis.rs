@@ -105,3 +105,21 @@ async fn the_availability_of_an_extension_is_unknown_while_its_service_cannot_be
     assert_eq!(condition["reason"], "ServiceAccessError");
     assert_eq!(condition["status"], "Unknown");
 }
+
+#[tokio::test]
+async fn a_definition_can_be_deleted_after_the_webhook_for_its_objects_is_gone() {
+    let server = TestServer::new(|_| {}).await;
+    define_apis(&server).await;
+    let hooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+    let hook = json!({"metadata": {"name": "a"}, "webhooks": [{
+        "name": "tabs.example.com", "sideEffects": "None", "admissionReviewVersions": ["v1"],
+        "clientConfig": {"service": {"namespace": "default", "name": "absent"}},
+        "rules": [{"operations": ["DELETE"], "apiGroups": ["example.com"], "apiVersions": ["*"],
+            "resources": ["tabs"]}]}]});
+    assert_eq!(server.post(hooks, &hook).await.code, 201);
+    server.get(hooks).await;
+    assert_eq!(server.request("DELETE", TAB, &[], "").await.code, 500);
+    let definition = format!("{DEFINITIONS}/tabs.example.com");
+    server.request("DELETE", &definition, &[], "").await;
+    server.get_until(&definition, |it| it.code == 404).await;
+}

@@ -191,7 +191,8 @@ async fn delete_listed(
     all: &Target,
     listed: &[Arc<Object>],
 ) -> Result<(), Status> {
-    let context = RequestContext { omits_name: true, ..system_context() };
+    // Compat: webhooks and policies are skipped. A webhook is often uninstalled before its CRD.
+    let context = RequestContext { is_admitted: true, ..system_context() };
     for item in listed {
         let namespace = item.namespace().unwrap_or_default().to_owned();
         let target = Target { namespace, name: item.name().to_owned(), ..all.clone() };
