@@ -6,11 +6,13 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use api_base::status::Status;
 use api_storage::storage::{KeyGuard, Revision, WriteOutcome};
 use bytes::Bytes;
 use schema::Value;
+use tokio::time::Instant;
 
 use super::admission::AdmissionAttributes;
 use super::parent_object::ParentObject;
@@ -19,6 +21,9 @@ use super::{Registry, errors, object};
 
 /// The maximum number of attempts to create an object whose parents keep changing.
 const ATTEMPTS_MAX: usize = 100;
+/// The time after which no further attempt starts. The object's quota has been charged, and the
+/// quota controller drops a charge whose object does not appear within 35 seconds.
+const ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const DEFINITION_TERMINATING: &str =
     "create not allowed while custom resource definition is terminating";
 
@@ -36,8 +41,12 @@ impl Registry {
         let bytes = Bytes::from(serde_json::to_vec(new).map_err(Status::internal)?);
         let bytes = object::escape_for_storage(resource.rule, bytes);
         let storage = self.storage_of(resource);
+        let deadline = Instant::now() + ATTEMPTS_TIMEOUT;
         for attempt in 0..ATTEMPTS_MAX {
             let guards = self.guard_parents(request, new, attempt > 0).await?;
+            if attempt > 0 && Instant::now() >= deadline {
+                break;
+            }
             match storage.create_if(key, bytes.clone(), resource.rule.ttl, &guards).await {
                 Ok(WriteOutcome::Changed { current: None, .. }) => {}
                 Ok(outcome) => return Ok(outcome),

@@ -81,3 +81,15 @@ async fn creation_in_a_separate_store_reads_its_namespace() {
     terminate_team(&other).await;
     assert_eq!(code_and_message(create_in_team(&api, "configmaps").await).0, 403);
 }
+
+#[tokio::test(start_paused = true)]
+async fn slow_creation_is_not_retried_when_its_quota_charge_may_expire() {
+    let (storage, api, other) = Api::pair().await;
+    let delay = async {
+        let patch = json!({"metadata": {"labels": {"a": "b"}}});
+        other.merge("namespaces default", patch).await.expect("labelled");
+        tokio::time::advance(std::time::Duration::from_secs(30)).await;
+    };
+    let slow = storage.interrupt("/configmaps/", api.create("configmaps", named("a")), delay).await;
+    assert_eq!(code_and_message(slow).0, 429);
+}
