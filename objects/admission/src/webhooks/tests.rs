@@ -13,6 +13,7 @@ use api_storage::storage::MemoryStorage;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures::StreamExt as _;
 use parking_lot::Mutex;
 use registry::{
     Body, CreateOptions, DeleteOptions, Input, PatchKind, PatchOptions, Registry, RegistryOptions,
@@ -502,19 +503,19 @@ async fn webhook_is_called_only_if_its_match_conditions_are_true() {
 #[tokio::test]
 async fn requests_waiting_for_a_hung_webhook_do_not_block_other_requests() {
     let api = WebhookApi::new(|_, _| Reply::Hang).await;
-    api.configure(VALIDATING, "v", json!({"timeoutSeconds": 1})).await;
+    api.configure(VALIDATING, "v", json!({"timeoutSeconds": 30})).await;
     let waiting = (0..110).map(|at| api.create("configmaps", config_map(&format!("a{at}"))));
-    let waiting = futures::future::join_all(waiting);
-    let start = Instant::now();
-    let unrelated = async {
-        let secret = json!({"metadata": {"name": "s"}});
-        api.create("secrets", secret).await.expect("created");
-        start.elapsed()
-    };
-    let (rejected, unrelated) = tokio::join!(waiting, unrelated);
-    assert!(unrelated < Duration::from_millis(900), "{unrelated:?}");
-    let codes = rejected.into_iter().map(|rejected| code_and_message(rejected).0);
-    assert_eq!(codes.filter(|code| *code == 429).count(), 10);
+    let mut waiting = futures::stream::FuturesUnordered::from_iter(waiting);
+    for _ in 0..10 {
+        assert_eq!(code_and_message(waiting.next().await.expect("a request")).0, 429);
+    }
+    tokio::select! {
+        biased;
+        ended = waiting.next() => panic!("a waiting request ended first: {ended:?}"),
+        created = api.create("secrets", json!({"metadata": {"name": "s"}})) => {
+            created.expect("created");
+        }
+    }
 }
 
 #[tokio::test]
