@@ -129,3 +129,17 @@ async fn a_pod_and_its_claim_release_their_extended_resource_once() {
     server.run_for(5).await;
     assert_eq!(server.sent("PUT")[0]["status"]["used"][GPUS], "1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_resource_that_cannot_be_listed_does_not_keep_the_later_leak_of_another() {
+    let server = start().await;
+    server.on(LIST_PODS, &[json!({"items": pods(&["a"])})]);
+    let hard = json!({"pods": "9", "services": "9"});
+    for used in ["1", "2"] {
+        let status = json!({"hard": hard, "used": {"pods": used, "services": "1"}});
+        let quota = object("q", json!({"spec": {"hard": hard}, "status": status}));
+        server.cache::<ResourceQuota>(json!([quota]));
+        server.run_for(45).await;
+    }
+    assert_eq!(server.sent("PUT")[0]["status"]["used"], json!({"pods": "1", "services": "1"}));
+}

@@ -27,6 +27,8 @@ pub(super) struct QuotaCharges {
     pub(super) surplus: Option<(Amounts, Instant)>,
     /// The amounts that were charged since the surplus appeared.
     pub(super) recent: Amounts,
+    /// Whether the server has just confirmed no part of the overdue surplus.
+    pub(super) is_unconfirmed: bool,
 }
 
 impl QuotaCharges {
@@ -37,6 +39,11 @@ impl QuotaCharges {
 
     /// Records the surplus that a recount left. Returns the time until it is overdue.
     pub(super) fn record_surplus(&mut self, surplus: Amounts) -> Option<Duration> {
+        if std::mem::take(&mut self.is_unconfirmed) {
+            // A resource that cannot be listed must not keep the others from becoming overdue.
+            self.surplus
+                .take_if(|(earlier, _)| surplus.names().any(|it| earlier.get(it).is_none()));
+        }
         let lasting = self.surplus.take().and_then(|(earlier, due)| {
             let least = self.lasting_part(&earlier, &surplus);
             (!least.is_empty()).then_some((least, due))

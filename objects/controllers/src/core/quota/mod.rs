@@ -297,6 +297,7 @@ impl QuotaCounter {
                 leak = leak.only(|other| other != name);
             }
         }
+        self.wake.with_charges(quota, |it| it.is_unconfirmed = leak.is_empty());
         leak
     }
 
