@@ -28,11 +28,14 @@ use super::OwnedPods;
 const EXPECTATIONS_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// The time that a write in flight, or a lagging cache, gets before the next comparison.
 const COMPARISON_DELAY: Duration = Duration::from_secs(5);
+const COMPARISON_DELAY_MAX: Duration = Duration::from_secs(60);
 
 /// The expectations of all owners of one controller.
 #[derive(Debug, Default)]
 pub(crate) struct Expectations {
     owners: Mutex<HashMap<ObjectKey, PendingChanges>>,
+    /// The longer comparison delays of the owners whose writes keep having no effect.
+    delays: Mutex<HashMap<ObjectKey, Duration>>,
 }
 
 #[derive(Debug)]
@@ -76,6 +79,7 @@ impl Expectations {
     /// Records that an expected creation was observed, or that it failed and will never be
     /// observed.
     pub(crate) fn creation_seen(&self, owner: &ObjectKey) {
+        self.delays.lock().remove(owner);
         self.cancel_creations(owner, 1);
     }
 
@@ -87,6 +91,7 @@ impl Expectations {
 
     /// Records that the deletion of this object was observed, or that it failed.
     pub(crate) fn deletion_seen(&self, owner: &ObjectKey, uid: &str) {
+        self.delays.lock().remove(owner);
         self.update(owner, |it| it.deletions.remove(uid));
     }
 
@@ -107,6 +112,11 @@ impl Expectations {
     /// Drops the expectations of an owner.
     pub(crate) fn forget(&self, owner: &ObjectKey) {
         self.owners.lock().remove(owner);
+        self.delays.lock().remove(owner);
+    }
+
+    fn comparison_delay(&self, owner: &ObjectKey) -> Duration {
+        self.delays.lock().get(owner).copied().unwrap_or(COMPARISON_DELAY)
     }
 
     fn update<T>(&self, owner: &ObjectKey, change: impl FnOnce(&mut PendingChanges) -> T) {
@@ -149,7 +159,10 @@ impl OwnedPods {
             self.compare_later(&key);
             return Ok(false);
         }
+        // The queue's backoff does not apply, because each wait counts as a success.
+        let delay = (self.expectations.comparison_delay(&key) * 2).min(COMPARISON_DELAY_MAX);
         self.expectations.forget(&key);
+        self.expectations.delays.lock().insert(key, delay);
         Ok(true)
     }
 
@@ -164,9 +177,10 @@ impl OwnedPods {
     }
 
     fn compare_later(&self, owner: &ObjectKey) {
-        let due = Instant::now() + COMPARISON_DELAY;
+        let delay = self.expectations.comparison_delay(owner);
+        let due = Instant::now() + delay;
         self.expectations.update(owner, |it| it.compare_at = Some(due));
-        self.queue.add_after(owner.clone(), COMPARISON_DELAY);
+        self.queue.add_after(owner.clone(), delay);
     }
 }
 

@@ -248,3 +248,12 @@ async fn a_cron_job_leaves_the_finished_job_of_another_namespace_alone() {
         assert_eq!(server.sent("DELETE").len(), deletions, "{namespace}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn creations_that_keep_having_an_unknown_outcome_slow_down_to_one_a_minute() {
+    let server = start(json!([]));
+    server.on(CREATE_POD, &[failure(500)]);
+    server.cache::<ReplicaSet>(json!([owner()]));
+    server.run_for(200).await;
+    assert_eq!(server.sent(CREATE_POD).len(), 7, "after 0, 5, 15, 35, 75, 135 and 195 seconds");
+}
