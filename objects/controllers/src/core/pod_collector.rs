@@ -7,6 +7,7 @@
 
 mod garbage;
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +29,9 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::{Client, ResourceExt};
+use parking_lot::Mutex;
 use serde_json::json;
+use tokio::time::Instant;
 
 /// How long a missing node may take to reappear before its pods are deleted. Compat: the same as in
 /// kube-controller-manager.
@@ -55,6 +58,7 @@ pub async fn run(context: Context, finished_max: usize) {
                 leaving.or(pods::is_finished(pod).then_some(FINISHED)).map(str::to_owned),
             )
         }),
+        deleted_at: Mutex::default(),
         queue: Queue::new(),
         sweep_is_due: AtomicBool::new(false),
     });
@@ -104,6 +108,8 @@ struct PodCollector {
     pods: Informer<Pod>,
     /// The pods that may be garbage, indexed under [`TERMINATING`] or [`FINISHED`].
     ending: Lookup<Pod>,
+    /// The time of the latest deletion of each node that is in quarantine.
+    deleted_at: Mutex<HashMap<String, Instant>>,
     queue: Queue<PodGcTask>,
     /// Whether a sweep is on the queue.
     sweep_is_due: AtomicBool,
@@ -114,6 +120,7 @@ impl PodCollector {
     fn node_changed(&self, change: &Change<Node>) {
         match change {
             Change::Deleted(node) => {
+                self.deleted_at.lock().insert(node.name_any(), Instant::now());
                 self.queue.add_after(PodGcTask::LostNode(node.name_any()), QUARANTINE);
             }
             Change::Added(node) | Change::Updated { new: node, .. } => {
@@ -167,9 +174,17 @@ impl PodCollector {
         self.delete_all(&victims, None).await
     }
 
+    /// Returns whether the node was deleted recently, in which case a later check is queued.
+    fn is_in_quarantine(&self, node: &str) -> bool {
+        let mut deleted_at = self.deleted_at.lock();
+        deleted_at.retain(|_, time| time.elapsed() < QUARANTINE);
+        deleted_at.contains_key(node)
+    }
+
     async fn collect_orphans(&self, node: &str) -> ReconcileResult {
+        let is_in_quarantine = self.is_in_quarantine(node);
         let lost = self.pods.indexed(node);
-        if lost.is_empty() || self.node(node).is_some() {
+        if lost.is_empty() || self.node(node).is_some() || is_in_quarantine {
             return Ok(None);
         }
         if Api::<Node>::all(self.client.clone()).get_opt(node).await?.is_some() {

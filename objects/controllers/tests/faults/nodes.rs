@@ -84,3 +84,19 @@ async fn a_tainted_device_evicts_a_pod_only_if_the_server_shows_that_it_is_not_d
         assert_eq!([WRITE_STATUS, "DELETE"].map(|it| server.sent(it).len()), [writes; 2], "{live}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_deletion_of_a_node_gives_it_forty_seconds_to_return() {
+    let server = ScriptedServer::new();
+    server.cache::<Pod>(json!([ready_pod()]));
+    tokio::spawn(pod_collector::run(server.context.clone(), 0));
+    for _ in 0..2 {
+        server.cache::<Node>(json!([{"metadata": {"name": "a"}}]));
+        server.run_for(1).await;
+        server.cache::<Node>(json!([]));
+        server.run_for(38).await;
+    }
+    assert!(server.sent("DELETE").is_empty());
+    server.run_for(3).await;
+    assert_eq!(server.sent("DELETE").len(), 1);
+}
