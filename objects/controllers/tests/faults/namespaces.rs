@@ -78,3 +78,12 @@ async fn an_object_that_is_listed_without_a_uid_is_not_deleted_by_name() {
         assert!(server.sent("DELETE").is_empty() && server.sent(FINALIZE).is_empty());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_cleanup_writes_no_conditions_to_an_undeleted_namespace() {
+    let server = start();
+    server.on(READ, &[terminating(), json!({"metadata": {"name": "n", "uid": "old"}})]);
+    server.on(SECRETS, &[json!({"items": [object("s", json!({}))]})]);
+    server.run_for(20).await;
+    assert!(["PUT", "PATCH", "DELETE"].iter().all(|method| server.sent(method).is_empty()));
+}

@@ -116,6 +116,12 @@ impl Namespaces {
             return Ok(None);
         }
         let left = contents::delete(&self.client, &namespace).await;
+        // The pass may have failed because the namespace was undeleted, which keeps its UID.
+        if !left.errors.is_empty()
+            && contents::read_terminating(&self.client, &namespace).await?.is_none()
+        {
+            return Ok(None);
+        }
         self.write_conditions(&namespace, &left).await?;
         if let Some(first) = left.errors.first() {
             return Err(Error::Object(format!("not all contents were deleted: {first}")));
