@@ -153,3 +153,16 @@ async fn a_dependent_that_appears_after_its_orphaning_owner_is_gone_is_orphaned(
         assert_eq!(patch["metadata"]["ownerReferences"] == json!([]), is_kept);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_orphaning_ends_as_soon_as_discovery_drops_the_resource_that_blocked_it() {
+    let server = start().await;
+    server.on(LIST_HATS, &[failure(404)]);
+    server.cache::<Secret>(json!([deleted_owner("orphan")]));
+    server.run_for(88).await;
+    assert!(server.sent(PATCH_OWNER).is_empty());
+    server.define_hats(false);
+    server.on(DEFINITIONS, &[json!({"items": []})]);
+    server.run_for(3).await;
+    assert_eq!(server.sent(PATCH_OWNER).len(), 1);
+}

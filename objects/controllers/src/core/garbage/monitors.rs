@@ -84,6 +84,7 @@ impl Monitors {
         let found = discover_all(&self.context.client).await?;
         let mut known = HashMap::new();
         let mut wanted = HashSet::new();
+        let mut has_replaced = false;
         let mut running = self.collector.monitors.lock();
         for resource in found.resources {
             let key = (resource.api.group.clone(), resource.api.kind.clone());
@@ -95,6 +96,7 @@ impl Monitors {
             wanted.insert(name.clone());
             let former = running.get(&name);
             if former.is_none_or(|it| it.resource.api.version != resource.api.version) {
+                has_replaced |= former.is_some();
                 former.inspect(|it| it.stop.cancel());
                 let seen = former.map(|it| Arc::clone(&it.seen)).unwrap_or_default();
                 running.insert(name, self.monitor(resource, seen));
@@ -116,6 +118,11 @@ impl Monitors {
             }
             stays
         });
+        // An orphaning may be waiting for a resource or a version that has just been dropped.
+        if has_replaced || !removed.is_empty() {
+            let waiting = Vec::from_iter(self.collector.orphaning_since.lock().keys().cloned());
+            waiting.into_iter().for_each(|uid| self.collector.enqueue(uid));
+        }
         let mut resources = self.collector.resources.write();
         // A removed kind stays for one more round, in which its objects' dependents are examined.
         resources.retain(|(group, _), it| may_be_missing(group) || removed.contains(&it.dotted()));
