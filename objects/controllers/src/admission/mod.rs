@@ -15,6 +15,7 @@ use controller_runtime::api::Api;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, queue_changes, reconcile_keys};
 use controller_runtime::error::{Error, ReconcileResult, ignore_not_found};
+use controller_runtime::message::join_truncated;
 use controller_runtime::queue::Queue;
 use futures::FutureExt as _;
 use k8s_openapi::api::admissionregistration::v1::{
@@ -32,6 +33,8 @@ const KINDS_MAX: usize = 10;
 /// The maximum number of resource lookups for a policy. A rule matches every combination of its
 /// groups, versions and resources.
 const LOOKUPS_MAX: usize = 10_000;
+/// The limit for all warnings of a policy. They quote an expression for each error and each kind.
+const WARNINGS_BYTES_MAX: usize = 256 * 1024;
 
 /// Runs the controller until the shutdown.
 pub async fn run(context: Context) {
@@ -138,7 +141,7 @@ fn warnings(
     spec: &ValidatingAdmissionPolicySpec,
     mut compilers: Vec<(KindName, AdmissionCompiler)>,
 ) -> Vec<Value> {
-    let mut warnings = Vec::new();
+    let (mut warnings, mut bytes_left) = (Vec::new(), WARNINGS_BYTES_MAX);
     for (index, validation) in spec.validations.iter().flatten().enumerate() {
         let message = validation.message_expression.iter().map(|it| ("messageExpression", it));
         for (field, text) in [("expression", &validation.expression)].into_iter().chain(message) {
@@ -148,10 +151,14 @@ fn warnings(
                     _ => None,
                 }
             });
-            let warning = faults.collect::<Vec<_>>().join("\n");
+            let warning = join_truncated(faults, "\n", bytes_left);
+            bytes_left = bytes_left.saturating_sub(warning.len());
             if !warning.is_empty() {
                 let place = format!("spec.validations[{index}].{field}");
                 warnings.push(json!({"fieldRef": place, "warning": warning}));
+            }
+            if bytes_left == 0 {
+                return warnings;
             }
         }
     }

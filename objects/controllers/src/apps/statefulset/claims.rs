@@ -28,6 +28,9 @@ enum ClaimCreationError {
     Api { name: String, cause: kube::Error },
 }
 
+/// The most failures that one message reports. Each can quote a long response of the API server.
+const FAILURES_MAX: usize = 8;
+
 impl StatefulSets {
     /// Returns whether one of the pod's claims is owned by an earlier pod with the same name, and
     /// is therefore about to be garbage collected.
@@ -64,6 +67,7 @@ impl StatefulSets {
                 Some(_) => {}
                 None => failures.extend(self.create_claim(set, pod, template).await.err()),
             }
+            failures.truncate(FAILURES_MAX);
         }
         let messages: Vec<_> = failures.iter().map(ToString::to_string).collect();
         match messages.len() {
