@@ -89,7 +89,7 @@ async fn survey_survivors(local: &LocalServer) -> Result<Survey> {
 /// Merges the survivors' deny-lists, because the store lacks the entries made without a quorum.
 async fn collect_revocations(local: &LocalServer, survey: &Survey) -> ServerDenyList {
     let (list, own) = (ServerDenyList::load(&local.folder), &local.state.server);
-    for other in survey.voters().filter(|it| it.is_running && it.server.id != own.id) {
+    for (_, other) in survey.servers().filter(|(_, it)| it.is_running && it.server.id != own.id) {
         if let Err(error) = list.adopt_copy(local, &other.server).await {
             let name = &other.server.name;
             help::print_error(&format!("any revocation that only {name} has is lost: {error:#}"));
