@@ -188,6 +188,10 @@ impl Pki {
         let is_due = has_extra_group || self.due_at_s(leaf).is_some_and(|due| due <= now());
         if (is_suitable && !is_due) || self.ca_key.is_none() {
             warn_of_expiry(leaf, &path);
+            if has_extra_group {
+                let path = show(&path);
+                tracing::warn!(path, "cannot narrow a certificate's groups without the CA's key");
+            }
             return Ok(pair);
         }
         // Keep the old names, because other servers that share the folder need them and would
