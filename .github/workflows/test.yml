@@ -40,6 +40,7 @@ jobs:
           rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
           rustup default "$version"
 
+      # Each nightly run can add programs, so it saves them under a new key.
       - name: Restore RocksDB and the third-party programs
         uses: actions/cache@v4
         with:
@@ -48,7 +49,7 @@ jobs:
             !~/.cache/engram/target
             !~/.cache/engram/source*
             !~/.cache/engram/last-passes.json
-          key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}-${{ inputs.part }}
+          key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}-${{ github.event_name == 'schedule' && github.run_id || inputs.part }}
           restore-keys: engram-
 
       - name: Restore the times at which the suites last passed
