@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use serde_json::{Value, json};
 
-use crate::server::{LONG_AGO, ScriptedServer, failure, object};
+use crate::server::{LONG_AGO, NO_RESPONSE, ScriptedServer, failure, object};
 
 const READ: &str = "GET /api/v1/namespaces/n";
 const SECRETS: &str = "GET /api/v1/namespaces/n/secrets";
@@ -36,6 +36,17 @@ async fn an_object_that_is_stored_four_seconds_late_is_deleted_with_its_namespac
     server.run_for(2).await;
     assert_eq!(server.sent("DELETE")[0]["preconditions"]["uid"], "late");
     assert_eq!(server.sent(FINALIZE).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_resource_does_not_delay_the_cleanup_of_the_others() {
+    for (slow, other) in [(SECRETS, HATS), (HATS, SECRETS)] {
+        let server = start();
+        server.on(slow, &[NO_RESPONSE]);
+        server.on(other, &[json!({"items": [object("a", json!({}))]}), json!({"items": []})]);
+        server.run_for(6).await;
+        assert_eq!((server.sent("DELETE").len(), server.sent(FINALIZE).len()), (1, 0), "{slow}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

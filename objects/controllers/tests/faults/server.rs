@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const DEFINITIONS: &str = "GET /apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 pub(crate) const PODS: &str = "/api/v1/namespaces/n/pods";
 pub(crate) const LIST_PODS: &str = "GET /api/v1/namespaces/n/pods";
+pub(crate) const NO_RESPONSE: Value = Value::Bool(false);
 pub(crate) const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 
 pub(crate) struct ScriptedServer {
@@ -49,6 +50,9 @@ impl ScriptedServer {
                 let line = if is_scripted { watch } else { line };
                 let sent = request.into_body().collect_bytes().await?;
                 let body = script.lock().respond(line, serde_json::from_slice(&sent).ok());
+                if body == NO_RESPONSE {
+                    std::future::pending::<()>().await;
+                }
                 let code = u16::try_from(body["code"].as_u64().unwrap_or(200))?;
                 let body = Body::from(body.to_string().into_bytes());
                 Ok::<_, tower::BoxError>(http::Response::builder().status(code).body(body)?)

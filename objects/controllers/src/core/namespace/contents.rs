@@ -1,6 +1,7 @@
 //! Deletes the objects in a namespace and counts those that remain.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use controller_runtime::api::Api;
 use controller_runtime::api::discovery::{
@@ -9,12 +10,17 @@ use controller_runtime::api::discovery::{
 use controller_runtime::api::paths::field_equals;
 use controller_runtime::error::{Error, message_of, status_of};
 use controller_runtime::objects::ownership::is_being_deleted;
+use futures::StreamExt as _;
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::api::{DeleteParams, ListParams, ObjectMeta, Preconditions};
 use kube::{Client, ResourceExt};
 
 use crate::pod_control::CALLS_MAX;
+
+/// The number of resources that a pass empties concurrently. Each takes at least one read of the
+/// store, so with a slow store, sequential passes would fall behind the deletions of namespaces.
+const RESOURCES_AT_ONCE: usize = 8;
 
 /// The content that remains in a namespace after one deletion pass.
 #[derive(Debug, Default)]
@@ -62,15 +68,11 @@ pub(super) async fn delete(client: &Client, namespace: &Namespace) -> RemainingC
         found.resources.iter().filter(|r| r.namespaced && r.supports(&["delete", "list"]));
     let (pods, others): (Vec<_>, Vec<_>) =
         deletable.partition(|r| r.api.group.is_empty() && r.api.plural == "pods");
-    for resource in pods {
-        delete_all(client, namespace, resource, &mut left).await;
-    }
+    delete_all(client, namespace, &pods, &mut left).await;
     if !left.objects.is_empty() || !left.errors.is_empty() {
         return left;
     }
-    for resource in others {
-        delete_all(client, namespace, resource, &mut left).await;
-    }
+    delete_all(client, namespace, &others, &mut left).await;
     left.errors.sort();
     left
 }
@@ -92,20 +94,27 @@ fn describe_gaps(found: &DiscoveredResources) -> Option<String> {
 async fn delete_all(
     client: &Client,
     namespace: &Namespace,
-    resource: &ResourceType,
+    resources: &[&Arc<ResourceType>],
     left: &mut RemainingContents,
 ) {
-    match try_delete_all(client, namespace, resource).await {
-        Ok(remaining) => {
-            for object in remaining {
-                *left.objects.entry(resource.dotted()).or_default() += 1;
-                for finalizer in object.finalizers.into_iter().flatten() {
-                    *left.finalizers.entry(finalizer).or_default() += 1;
+    let passes: Vec<_> = resources
+        .iter()
+        .map(|&it| async move { (it, try_delete_all(client, namespace, it).await) })
+        .collect();
+    let mut passes = futures::stream::iter(passes).buffer_unordered(RESOURCES_AT_ONCE);
+    while let Some((resource, result)) = passes.next().await {
+        match result {
+            Ok(remaining) => {
+                for object in remaining {
+                    *left.objects.entry(resource.dotted()).or_default() += 1;
+                    for finalizer in object.finalizers.into_iter().flatten() {
+                        *left.finalizers.entry(finalizer).or_default() += 1;
+                    }
                 }
             }
+            // This includes 404. If the resource was really removed, the next discovery shows that.
+            Err(error) => left.errors.push(error.message()),
         }
-        // This includes 404. If the resource was really removed, the next discovery shows that.
-        Err(error) => left.errors.push(error.message()),
     }
 }
 
