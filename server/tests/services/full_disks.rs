@@ -215,7 +215,11 @@ async fn a_leader_that_is_short_of_space_hands_over_to_the_voter_that_has_some()
 async fn equal_full_disks_keep_a_leader_and_reject_only_writes_that_add_data() {
     let machines = three_machines().await;
     machines[0].node.put("a", "1").await;
-    futures::future::join_all(machines.iter().map(|machine| machine.leave(FULL))).await;
+    // Order: the leader's disk fills last. It would otherwise hand over, and a new leader accepts
+    // writes until its followers have reported their space.
+    tokio::join!(machines[1].leave(FULL), machines[2].leave(FULL));
+    wait_for_cluster_shortage(&machines[0].node).await;
+    machines[0].leave(FULL).await;
     for MemberWithDisk { node, .. } in &machines {
         wait_for_cluster_shortage(node).await;
         assert_no_space(node.kv().put(put("b", 1)).await);
