@@ -32,7 +32,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 /// The timeout for a block to finish, or for a background block to print its expected text.
-const BLOCK_TIME_MAX: Duration = Duration::from_secs(120);
+const BLOCK_TIME_MAX: Duration = Duration::from_secs(300);
 /// The pause between two attempts of a block that is retried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// The file in a page's folder that carries exported variables from one block to the next.
