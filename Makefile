@@ -83,7 +83,7 @@ jepsen: peers ## kill, pause and restart real members under load; ROUNDS=n sets 
 	@$(ready) cargo xtask jepsen $(ROUNDS)
 
 conformance: peers peers-kubernetes build ## run Kubernetes' conformance tests on a real node, as root; ARGS="--focus Job --resume"
-	@jepsen-like-tests/conformance/run.sh $(ARGS)
+	@jepsen-like-tests/machines/conformance/run.sh $(ARGS)
 
 clean: ## remove the build output, but not the cache
 	@rm -rf bin dist target engram-dev

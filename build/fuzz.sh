@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the targets of jepsen-like-tests/fuzz under libFuzzer, with AddressSanitizer: a panic, a hang, a leak, an
+# Runs the targets of jepsen-like-tests/store/fuzz under libFuzzer, with AddressSanitizer: a panic, a hang, a leak, an
 # allocation far larger than its input and what breaks memory are findings.
 #
 #   build/fuzz.sh [TARGET [SECONDS]]
@@ -11,7 +11,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/env.sh
 targets=${1:-requests bbolt wal log gateway}
 seconds=${2:-60}
-guided=jepsen-like-tests/fuzz/guided
+guided=jepsen-like-tests/store/fuzz/guided
 corpus=$ENGRAM_CACHE/fuzz
 host=$(rustc -vV | sed -n 's/^host: //p')
 

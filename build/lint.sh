@@ -33,7 +33,7 @@ linter_for() {
 fetch_linter() {
   if [ "$1" != go ]; then
     build/fetch.sh "$1"
-  elif ! go -C jepsen-like-tests/peers/etcd list -m &>/dev/null; then
+  elif ! go -C jepsen-like-tests/rig/peers/etcd list -m &>/dev/null; then
     echo "Go 1.26 or newer is needed (Debian: golang-go, if new enough)" && return 3
   fi
 }
@@ -42,7 +42,7 @@ lint_shellcheck() { "$tools/bin/shellcheck" --norc --external-sources --source-p
 
 lint_go() {
   local difference module findings
-  difference=$("$(go -C jepsen-like-tests/peers/etcd env GOROOT)/bin/gofmt" -d "$1" 2>&1)
+  difference=$("$(go -C jepsen-like-tests/rig/peers/etcd env GOROOT)/bin/gofmt" -d "$1" 2>&1)
   [ -z "$difference" ] || { echo "$difference" && return 1; }
   module=$(go -C "${1%/*}" env GOMOD)
   if [ "$module" = /dev/null ]; then
@@ -71,7 +71,8 @@ lint_eslint() { "$tools/eslint/node_modules/.bin/eslint" --config "$tools/eslint
 released=$(git -C "${ENGRAM_CLONE:-.}" ls-tree -r --name-only a2f4e30e 2>/dev/null) || released=$exempt
 for file in $exempt; do
   [ -f "$file" ] || fail "$file is gone; remove it from build/lint/exempt"
-  grep -qxF "$file" <<<"$released" || fail "$file is newer than release 0.2.0; remove it from build/lint/exempt"
+  # The release has the folders of jepsen-like-tests one level higher.
+  grep -qxF -e "$file" -e "${file%%/*}/${file#*/*/}" <<<"$released" || fail "$file is newer than release 0.2.0; remove it from build/lint/exempt"
 done
 
 declare -A files=()

@@ -31,7 +31,7 @@ jobs:
 
       - uses: actions/setup-go@v6
         with:
-          go-version-file: jepsen-like-tests/peers/etcd/go.mod
+          go-version-file: jepsen-like-tests/rig/peers/etcd/go.mod
           cache: false
 
       - name: Install the Rust version of Cargo.toml

@@ -84,38 +84,38 @@ from_pip() {
 }
 
 get_etcd() {
-  go_build "$cache/peers/bin/etcd" peers/etcd .
-  for program in etcdctl etcdutl; do go_build "$cache/peers/bin/$program" peers/etcd "go.etcd.io/etcd/$program/v3"; done
+  go_build "$cache/peers/bin/etcd" rig/peers/etcd .
+  for program in etcdctl etcdutl; do go_build "$cache/peers/bin/$program" rig/peers/etcd "go.etcd.io/etcd/$program/v3"; done
 }
 
 get_earlier_etcds() {
-  for program in etcd-3.5 etcd-3.6; do go_build "$cache/peers/bin/$program" "peers/$program" go.etcd.io/etcd/server/v3; done
+  for program in etcd-3.5 etcd-3.6; do go_build "$cache/peers/bin/$program" "rig/peers/$program" go.etcd.io/etcd/server/v3; done
 }
 
-get_kubectl() { build_kubernetes peers/kubernetes kubectl; }
+get_kubectl() { build_kubernetes rig/peers/kubernetes kubectl; }
 
-get_kubernetes() { build_kubernetes peers/kubernetes kube-apiserver kube-controller-manager kube-scheduler kubelet; }
+get_kubernetes() { build_kubernetes rig/peers/kubernetes kube-apiserver kube-controller-manager kube-scheduler kubelet; }
 
 get_node() {
-  build_kubernetes peers/node kube-proxy
-  go_build "$cache/peers/bin/coredns" peers/node .
+  build_kubernetes rig/peers/node kube-proxy
+  go_build "$cache/peers/bin/coredns" rig/peers/node .
 }
 
 get_node_package() {
   local home=$cache/node-package commands=k8s.io/kubernetes/cmd flags
-  flags="-s -X k8s.io/component-base/version.gitVersion=$(go -C peers/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)"
+  flags="-s -X k8s.io/component-base/version.gitVersion=$(go -C rig/peers/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)"
   mkdir -p "$home"
-  "$root/build/package/go-licences.sh" peers/kubernetes $commands/kubelet peers/node $commands/kube-proxy peers/node . \
+  "$root/build/package/go-licences.sh" rig/peers/kubernetes $commands/kubelet rig/peers/node $commands/kube-proxy rig/peers/node . \
     >"$home/THIRD-PARTY-LICENSES"
   provides "$home/THIRD-PARTY-LICENSES"
-  go_build "$home/bin/kubelet" peers/kubernetes -ldflags "$flags" $commands/kubelet
-  go_build "$home/bin/kube-proxy" peers/node -ldflags "$flags" $commands/kube-proxy
-  go_build "$home/bin/coredns" peers/node -ldflags -s -buildvcs=false .
+  go_build "$home/bin/kubelet" rig/peers/kubernetes -ldflags "$flags" $commands/kubelet
+  go_build "$home/bin/kube-proxy" rig/peers/node -ldflags "$flags" $commands/kube-proxy
+  go_build "$home/bin/coredns" rig/peers/node -ldflags -s -buildvcs=false .
 }
 
 get_containerd_2() {
   # containerd's own packages compile faster without optimisation.
-  go -C peers/containerd build -trimpath -ldflags=-s -gcflags='github.com/containerd/containerd/v2/...=-N -l -dwarf=false' \
+  go -C rig/peers/containerd build -trimpath -ldflags=-s -gcflags='github.com/containerd/containerd/v2/...=-N -l -dwarf=false' \
     -o "$cache/containerd-2/" tool
   provides "$cache"/containerd-2/{containerd,containerd-shim-runc-v2,ctr}
 }
@@ -151,12 +151,12 @@ get_kubeadm() {
   # shellcheck source=/dev/null
   . "$PWD/cluster/image.sh"
   PATH=$home:$cache/peers/bin:$PATH:/usr/sbin
-  read -r version source < <(go -C peers/kubeadm list -m -f '{{.Version}} {{.Dir}}' k8s.io/kubernetes)
+  read -r version source < <(go -C rig/peers/kubeadm list -m -f '{{.Version}} {{.Dir}}' k8s.io/kubernetes)
   # Without a major version, kubeadm does not know which releases it supports.
   IFS=. read -r major minor _ <<<"${version#v}"
   variables=$(printf ' -X k8s.io/component-base/version.git%s' "Version=$version" "Major=$major" "Minor=$minor")
-  go_build "$cache/peers/bin/kubeadm" peers/kubeadm -ldflags "-s$variables" k8s.io/kubernetes/cmd/kubeadm
-  go_build "$home/coredns" peers/kubeadm -ldflags -s .
+  go_build "$cache/peers/bin/kubeadm" rig/peers/kubeadm -ldflags "-s$variables" k8s.io/kubernetes/cmd/kubeadm
+  go_build "$home/coredns" rig/peers/kubeadm -ldflags -s .
   cc -o "$home/pause" "$source/build/pause/linux/pause.c"
   for image in $(kubeadm config images list --kubernetes-version "$version"); do
     case $image in
@@ -170,16 +170,16 @@ get_kubeadm() {
   provides "$home"/{kube-proxy,coredns,pause}.tar
 }
 
-get_oidc_provider() { from_npm "$cache/oidc-provider" peers/oidc-provider; }
+get_oidc_provider() { from_npm "$cache/oidc-provider" rig/peers/oidc-provider; }
 
-get_porcupine() { go_build "$cache/peers/bin/porcupine" peers/porcupine .; }
+get_porcupine() { go_build "$cache/peers/bin/porcupine" rig/peers/porcupine .; }
 
 get_clients_go() {
-  go_build "$cache/clients/go/clientv3" clients/go .
-  go_build "$cache/clients/go/bench" clients/go ./bench
+  go_build "$cache/clients/go/clientv3" store/clients/go .
+  go_build "$cache/clients/go/bench" store/clients/go ./bench
 }
 
-get_scale() { go_build "$cache/clients/go/scale" scale .; }
+get_scale() { go_build "$cache/clients/go/scale" kubernetes/scale .; }
 
 # from_maven HOME FOLDER SOURCE...: compiles the sources against the jars of FOLDER/pom.xml.
 from_maven() {
@@ -190,22 +190,22 @@ from_maven() {
   provides "$1/classes"
 }
 
-get_clients_java() { from_maven "$cache/clients/java" clients/java clients/java/src/clients/*.java; }
+get_clients_java() { from_maven "$cache/clients/java" store/clients/java store/clients/java/src/clients/*.java; }
 
-get_fabric8() { from_maven "$cache/fabric8" ecosystem/fabric8 ecosystem/fabric8/ListNamespaces.java; }
+get_fabric8() { from_maven "$cache/fabric8" kubernetes/ecosystem/fabric8 kubernetes/ecosystem/fabric8/ListNamespaces.java; }
 
-get_clients_node() { from_npm "$cache/clients/node" clients/node; }
+get_clients_node() { from_npm "$cache/clients/node" store/clients/node; }
 
 get_clients_python() {
-  from_pip "$cache/clients/python" clients/python/requirements.txt
-  cp clients/python/*.py "$cache/clients/python"
+  from_pip "$cache/clients/python" store/clients/python/requirements.txt
+  cp store/clients/python/*.py "$cache/clients/python"
 }
 
 get_clients_rust() {
   local home=$cache/clients/rust
   unset "${!CARGO_PKG_@}" CARGO_MANIFEST_DIR CARGO_MANIFEST_PATH
   export CARGO_TARGET_DIR=$home/target CARGO_INCREMENTAL=0
-  cd clients/rust || exit
+  cd store/clients/rust || exit
   # The crate needs protoc to build. It gets an implementation in Rust, so that Cargo.lock pins everything.
   cargo build --locked --no-default-features --features protoc --bin protoc
   PROTOC=$home/target/debug/protoc cargo build --locked --bin etcd-client
@@ -279,7 +279,7 @@ get_prometheus() {
 }
 
 # The tests read Go's module cache. The links only show whether the modules are still there.
-get_cel_tests() { link_modules "$cache/cel-tests" peers/kubernetes cel.dev/expr k8s.io/{api,apiextensions-apiserver,kubernetes}; }
+get_cel_tests() { link_modules "$cache/cel-tests" rig/peers/kubernetes cel.dev/expr k8s.io/{api,apiextensions-apiserver,kubernetes}; }
 
 get_cargo_deny() {
   local home=$cache/tools/cargo-deny version=0.19.0
@@ -295,7 +295,7 @@ get_cargo_deny() {
 get_seaweedfs() {
   local home=$cache/tools/seaweedfs
   from_conda "$home" seaweedfs=4.18
-  install peers/seaweedfs/start-s3.sh "$home/bin/start-s3"
+  install rig/peers/seaweedfs/start-s3.sh "$home/bin/start-s3"
   make_link "$home/bin/start-s3" "$cache/peers/bin/start-s3"
 }
 
@@ -319,14 +319,14 @@ get_eslint() { from_npm "$cache/tools/eslint" ../build/lint/eslint; }
 
 get_ecosystem() {
   local home=$cache/ecosystem
-  link_modules "$home" ecosystem github.com/cert-manager/cert-manager sigs.k8s.io/gateway-api
+  link_modules "$home" kubernetes/ecosystem github.com/cert-manager/cert-manager sigs.k8s.io/gateway-api
   if command -v micromamba && from_conda "$home/conda" kubernetes-helm=4.2.0; then
     make_link "$home/conda/bin/helm" "$home/bin/helm"
   else
     GOBIN=$home/bin go install -trimpath helm.sh/helm/v4/cmd/helm@v4.3.2
   fi
-  go -C ecosystem build -trimpath -o "$home/bin/" ./runtime-operator ./openapi-check
-  go -C ecosystem test -c -trimpath -vet=off -o "$home/bin/cert-manager-webhook" ./cert-manager-webhook
+  go -C kubernetes/ecosystem build -trimpath -o "$home/bin/" ./runtime-operator ./openapi-check
+  go -C kubernetes/ecosystem test -c -trimpath -vet=off -o "$home/bin/cert-manager-webhook" ./cert-manager-webhook
   cd "$root" || exit
   # shellcheck source=build/env.sh
   . build/env.sh
@@ -355,7 +355,7 @@ get_addons() {
   from_conda "$home/conda" traefik=3.7.1 kubernetes-helm=4.2.0 kustomize=5.8.1
   ln -sf "$home"/conda/bin/{traefik,helm,kustomize} "$home/bin/"
   go -C "$root" build -trimpath -o "$home/bin/" docs/cluster/files/injector.go
-  go -C peers/kube-router build "${flags[@]}" -gcflags=github.com/{aws,osrg}/...="$unoptimised" -o "$home/bin/" tool
+  go -C rig/peers/kube-router build "${flags[@]}" -gcflags=github.com/{aws,osrg}/...="$unoptimised" -o "$home/bin/" tool
   # metrics-server keeps its own libraries: those of Kubernetes 1.37 have other names for its OpenAPI models.
   GOBIN=$home/bin go install "${flags[@]}" "-gcflags=all=$unoptimised" "${metrics/@//cmd/metrics-server@}"
   make_link "$(go env GOMODCACHE)/$metrics/charts/metrics-server" "$home/metrics-server-chart"
@@ -369,8 +369,8 @@ get_addons() {
 
 get_coverage() {
   local home=$cache/coverage version program
-  version=$(go -C peers/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)
-  go_build "$home/bin/kube-apiserver" peers/kubernetes -cover -coverpkg "$(paste -sd, coverage/packages.txt)" \
+  version=$(go -C rig/peers/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)
+  go_build "$home/bin/kube-apiserver" rig/peers/kubernetes -cover -coverpkg "$(paste -sd, kubernetes/coverage/packages.txt)" \
     -ldflags "-s -X k8s.io/component-base/version.gitVersion=$version" k8s.io/kubernetes/cmd/kube-apiserver
   for program in etcd etcdctl kubectl kube-controller-manager kube-scheduler; do
     make_link "$cache/peers/bin/$program" "$home/bin/$program"
@@ -383,9 +383,9 @@ get_coverage_controllers() {
     [kube-controller-manager]="$module/pkg/controller/...,k8s.io/endpointslice/..."
     [kube-scheduler]="$module/pkg/scheduler/framework/plugins/...,$module/pkg/scheduler/framework/preemption"
   )
-  version=$(go -C peers/kubernetes list -m -f '{{.Version}}' "$module")
+  version=$(go -C rig/peers/kubernetes list -m -f '{{.Version}}' "$module")
   for program in "${!packages[@]}"; do
-    go_build "$home/bin/$program" peers/kubernetes -cover -coverpkg "$module/cmd/$program,${packages[$program]}" \
+    go_build "$home/bin/$program" rig/peers/kubernetes -cover -coverpkg "$module/cmd/$program,${packages[$program]}" \
       -ldflags "-s -X k8s.io/component-base/version.gitVersion=$version" "$module/cmd/$program"
   done
   for program in etcd etcdctl kubectl kube-apiserver; do make_link "$cache/peers/bin/$program" "$home/bin/$program"; done
@@ -393,7 +393,7 @@ get_coverage_controllers() {
 
 get_conformance() {
   local home=$cache/conformance version major minor variables flags tests
-  cd conformance || exit
+  cd machines/conformance || exit
   # Some tests choose their pods by the version that they were built with.
   version=$(go list -m -f '{{.Version}}' k8s.io/kubernetes)
   IFS=. read -r major minor _ <<<"${version#v}"

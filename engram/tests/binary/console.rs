@@ -1,5 +1,5 @@
 //! Tests to which clients the console is served, and with which headers.
-//! `jepsen-like-tests/console` tests the page itself, in a browser.
+//! `jepsen-like-tests/store/console` tests the page itself, in a browser.
 
 use std::path::Path;
 

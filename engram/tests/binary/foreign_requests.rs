@@ -1,4 +1,4 @@
-//! Tests requests with a foreign `Origin` or `Host` header. `jepsen-like-tests/console` sends them
+//! Tests requests with a foreign `Origin` or `Host` header. `jepsen-like-tests/store/console` sends them
 //! from a browser.
 
 use proto::etcdserverpb as pb;

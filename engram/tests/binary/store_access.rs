@@ -1,5 +1,5 @@
 //! Tests how `engram dev --store-access=owner`, the default with `--containers`, treats other local
-//! users. `jepsen-like-tests/cluster/node/one-machine.sh` tests it with pods.
+//! users. `jepsen-like-tests/machines/cluster/node/one-machine.sh` tests it with pods.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;

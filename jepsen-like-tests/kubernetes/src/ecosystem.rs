@@ -1,4 +1,4 @@
-//! Runs the scripts of `jepsen-like-tests/ecosystem/proofs`: Helm, operators and other projects,
+//! Runs the scripts of `jepsen-like-tests/kubernetes/ecosystem/proofs`: Helm, operators and other projects,
 //! unmodified, each on a cluster of its own.
 //!
 //! Must not know: what a script checks.
@@ -23,7 +23,7 @@ const FLAGS: &[&str] =
 ///
 /// *Errors*: a script failed.
 pub async fn run(programs: &Programs, api: Api, only: &str) -> Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../ecosystem/proofs");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("ecosystem/proofs");
     let scripts = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path()));
     let mut scripts = scripts.collect::<Result<Vec<_>>>()?;
     scripts.sort();

@@ -1,4 +1,4 @@
-//! An operator built only on the `kube` crate, for `jepsen-like-tests/ecosystem`. It gives each
+//! An operator built only on the `kube` crate, for `jepsen-like-tests/kubernetes/ecosystem`. It gives each
 //! Greeting a ConfigMap with its text, a status and a finalizer.
 
 use std::sync::Arc;

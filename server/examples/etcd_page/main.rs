@@ -41,7 +41,7 @@ The [flags](flags.md) have their own page. `cargo xtask generate` writes both pa
 
 - **same** means that Engram behaves as etcd does. For **better** and **partly**, the note
   describes the difference.
-- *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/harness` (`engram-harness NAME`):
+- *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/store/harness` (`engram-harness NAME`):
   `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to etcd 3.7.3
   and compare the complete responses. `folder/file::test` is a test of `cargo test`. `cargo xtask
   tidy` rejects a name that does not exist. *as X* means the tests of the RPC X.

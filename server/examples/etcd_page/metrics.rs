@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn metrics_used_by_etcds_dashboards_are_exported_from_the_first_scrape() {
-        let path = "/../jepsen-like-tests/harness/src/metrics/expressions.rs";
+        let path = "/../jepsen-like-tests/store/harness/src/metrics/expressions.rs";
         let path = format!("{}{path}", env!("CARGO_MANIFEST_DIR"));
         let expressions = std::fs::read_to_string(path).expect("expressions.rs is readable");
         let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';

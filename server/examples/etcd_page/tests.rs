@@ -80,7 +80,7 @@ fn source(proof: &str) -> String {
     match proof.strip_prefix("suite ") {
         Some(suite) => {
             let module = suite.replace('-', "_").replace("gateway", "diff/gateway");
-            let at = root().join("jepsen-like-tests/harness/src").join(module);
+            let at = root().join("jepsen-like-tests/store/harness/src").join(module);
             read(&at, &mut text);
             read(&at.with_extension("rs"), &mut text);
         }

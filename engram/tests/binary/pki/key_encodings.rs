@@ -11,7 +11,7 @@ use crate::tls::{engram_server, flags};
 
 /// The `ctl` command with longer timeouts, because the defaults are too short on a busy machine.
 const CTL: &str = "ctl --dial-timeout=30s --command-timeout=30s";
-const RSA: &str = include_str!("../../../../objects/credentials/tests/rsa.pem");
+const RSA: &str = include_str!("../../../../platform/credentials/tests/rsa.pem");
 
 fn p521_key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).expect("a key")

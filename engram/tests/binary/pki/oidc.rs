@@ -134,7 +134,7 @@ async fn oidc_flags_accept_only_valid_tokens_of_the_issuer() {
 async fn oidc_flags_accept_only_rs256_by_default() {
     let mut provider = Provider::new().await;
     provider.start_with_flags("--oidc-username-prefix=-").await;
-    let rsa = include_str!("../../../../objects/credentials/tests/rsa.pem");
+    let rsa = include_str!("../../../../platform/credentials/tests/rsa.pem");
     let other = std::mem::replace(&mut provider.key, SigningKey::from_pem(rsa).expect("a key"));
     let keys = [provider.key.public().to_jwk(), other.public().to_jwk()];
     provider.documents.lock().expect("intact")["/keys"] = json!({"keys": keys});
