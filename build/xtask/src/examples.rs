@@ -84,17 +84,17 @@ pub(crate) fn run(root: &Path, filters: &[String]) -> Result<bool> {
         _ => bail!("`readme` has one flag: --sandbox"),
     }
     for [mark, program, row] in PROGRAM_MARKS {
-        let is_missing = !programs::peers()?.join(program).is_file();
+        let is_missing = !rig::peers()?.join(program).is_file();
         for (path, _) in
             plain.extract_if(.., |(_, text)| is_missing && text.lines().any(|it| it == mark))
         {
-            programs::not_run(&path, &format!("{program} is missing: run `make fetch WHAT={row}`"));
+            rig::not_run(&path, &format!("{program} is missing: run `make fetch WHAT={row}`"));
         }
     }
     // When all pages run, the suite "pages with containers" covers these pages, so they are not
     // reported here.
     for (path, _) in with_containers.iter().filter(|_| !filters.is_empty()) {
-        programs::not_run(path, "the page starts containers; `make long PART=pages` runs it");
+        rig::not_run(path, "the page starts containers; `make long PART=pages` runs it");
     }
     let (passed, failed) = run_in_parallel(root, plain)?;
     println!("suite documents: {passed} passed, {failed} failed");
@@ -223,11 +223,11 @@ struct PageRun {
 
 impl PageRun {
     fn new(root: &Path) -> Result<Self> {
-        let client_port = programs::free_port_with(&[1])?;
+        let client_port = rig::free_port_with(&[1])?;
         let folder = std::env::temp_dir().join(format!("engram-documents-{client_port}"));
         std::fs::create_dir_all(&folder)?;
-        let kube_port = programs::free_ports(1)?[0];
-        let s3_port = programs::free_port_with(&[1, 2, 3, 4, 5, 6, 7])?;
+        let kube_port = rig::free_ports(1)?[0];
+        let s3_port = rig::free_port_with(&[1, 2, 3, 4, 5, 6, 7])?;
         let (root, background) = (root.to_owned(), Vec::new());
         Ok(Self { root, folder, client_port, kube_port, s3_port, is_in_sandbox: false, background })
     }
@@ -292,7 +292,7 @@ impl PageRun {
         let client = format!("http://127.0.0.1:{}", self.client_port);
         let path = std::env::var("PATH").unwrap_or_default();
         let bin = self.root.join("bin");
-        let path = format!("{}:{}:{path}", bin.display(), programs::peers()?.display());
+        let path = format!("{}:{}:{path}", bin.display(), rig::peers()?.display());
         let data = self.folder.join("engram-dev");
         let (etcd, kube) = (self.client_port, self.kube_port);
         let data = data.display();

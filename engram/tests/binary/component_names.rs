@@ -70,10 +70,10 @@ impl RbacCluster {
     /// Starts a binary under a name, in the cluster's folder and with only these variables.
     fn run_binary(&self, binary: &Path, name: &str, line: &str, env: &[(&str, &str)]) -> Program {
         let own = tempfile::tempdir_in(&self.folder).expect("a folder").keep();
-        let mut command = programs::with_this_thread(&link(binary, &own, name));
+        let mut command = rig::with_this_thread(&link(binary, &own, name));
         command.args(line.split_whitespace()).current_dir(&self.folder);
         command.env_clear().envs(env.iter().copied());
-        Program(programs::Process::start(name, command, &own.join("log")).expect("it starts"))
+        Program(rig::Process::start(name, command, &own.join("log")).expect("it starts"))
     }
 
     /// Returns the names of the leases that have a holder, apart from the API server's.
@@ -87,7 +87,7 @@ impl RbacCluster {
     }
 }
 
-struct Program(programs::Process);
+struct Program(rig::Process);
 
 impl Program {
     async fn wait_for(&self, text: &str) -> String {
@@ -100,7 +100,7 @@ impl Program {
 
     async fn wait_for_exit(&mut self) -> Option<i32> {
         let exit = async || self.0.status().expect("a status").ok_or_else(String::new);
-        programs::pause::until("the exit", TIMEOUT, exit).await.expect("it exits").code()
+        rig::pause::until("the exit", TIMEOUT, exit).await.expect("it exits").code()
     }
 
     async fn stop(mut self) {
@@ -119,7 +119,7 @@ fn link(binary: &Path, folder: &Path, name: &str) -> PathBuf {
 async fn every_flag_and_controller_in_the_help_of_kubernetes_is_known() {
     let folder = tempfile::tempdir().expect("a folder");
     for name in [MANAGER, SCHEDULER] {
-        let real = programs::peers_with(&[name]).join(name);
+        let real = rig::peers_with(&[name]).join(name);
         let help = command(&real, &["--help"]).output().await.expect("it runs").stdout;
         let help = String::from_utf8(help).expect("text");
         let mut args = Vec::new();
@@ -205,7 +205,7 @@ async fn controller_manager_waits_for_the_lease_of_kubernetes_and_exits_if_it_lo
 #[tokio::test]
 #[ignore = "needs kubectl, last-release"]
 async fn controllers_of_the_last_release_and_of_this_one_never_lead_at_the_same_time() {
-    let last_release = programs::cache().expect("a cache").join("last-release/engram");
+    let last_release = rig::cache().expect("a cache").join("last-release/engram");
     let cluster = RbacCluster::start().await;
     for (name, command) in [(MANAGER, ""), ("engram", "controllers")] {
         for flag in ["", "--use-service-account-credentials", "--leader-elect-resource-name=own"] {

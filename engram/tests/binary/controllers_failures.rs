@@ -316,7 +316,7 @@ async fn suspended_leader_holds_its_writes_and_resumes_unless_another_process_ha
     let write = async |limit| tokio::time::timeout(limit, fenced.annotate("a", "b", "c")).await;
 
     dev.signal(Signal::STOP);
-    let held = programs::pause::until("writes are held", TIMEOUT, async || {
+    let held = rig::pause::until("writes are held", TIMEOUT, async || {
         write(Duration::from_secs(1)).await.err().ok_or("not held".to_owned())
     });
     held.await.expect("the term is suspended");

@@ -47,7 +47,7 @@ impl Cluster {
 
     /// Waits until the response for `path` contains `text` at least `count` times.
     async fn wait_for(&self, path: &str, text: &str, count: usize) {
-        let found = programs::pause::until(path, 2 * TIMEOUT, async || {
+        let found = rig::pause::until(path, 2 * TIMEOUT, async || {
             let found = self.count(path, text).await;
             (found >= count).then_some(()).ok_or_else(|| format!("{found} times {text}"))
         });

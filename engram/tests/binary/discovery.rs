@@ -65,7 +65,7 @@ async fn run_until_failure(program: &Path, args: &[String]) -> (Option<i32>, Str
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn three_members_discover_each_other_through_etcd_and_a_fourth_is_rejected() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let etcd = peers.join("etcd");
     let sizes = [("three", "3"), ("bad", "many")];
@@ -125,7 +125,7 @@ async fn discovered_cluster(log: &Path) -> String {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn engram_and_etcd_members_discover_the_same_cluster_through_either_store() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let etcd = peers.join("etcd");
     for registry in [etcd.as_path(), engram()] {
         let folder = tempfile::tempdir().expect("a folder");
@@ -163,7 +163,7 @@ async fn engram_and_etcd_members_discover_the_same_cluster_through_either_store(
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn discovery_tries_the_next_endpoint_if_a_login_gets_no_response() {
-    let peers = programs::peers_with(&["etcdctl"]);
+    let peers = rig::peers_with(&["etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let registry = store(&peers, engram(), folder.path(), &[("one", "1")]).await;
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");

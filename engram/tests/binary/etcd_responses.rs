@@ -20,7 +20,7 @@ struct LoggingMember {
 
 /// Starts Engram and etcd, in this order.
 async fn start_engram_and_etcd(folder: &Path, more: &str) -> [LoggingMember; 2] {
-    let etcd = programs::peers_with(&["etcd"]).join("etcd");
+    let etcd = rig::peers_with(&["etcd"]).join("etcd");
     [
         start_with_log_file(engram(), "server", folder.join("engram"), more).await,
         start_with_log_file(&etcd, "", folder.join("etcd"), more).await,

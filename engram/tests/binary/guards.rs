@@ -45,7 +45,7 @@ impl GuardedServer {
             panic!("not USER METHOD PATH: {request}");
         };
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let response = programs::pause::until(request, TIMEOUT, async || {
+        let response = rig::pause::until(request, TIMEOUT, async || {
             match guards::send(&self.admin, user, method, path, &body).await.expect("a response") {
                 (got, message) if got == code && message.contains(text) => Ok(message),
                 (got, message) => Err(format!("{got} {message:.600}")),

@@ -60,7 +60,7 @@ async fn request(admin: &ClusterAdmin, token: &JoinToken, name: &str, node: &str
         "usages": ["digital signature", "client auth"],
         "request": encode_request(node, &[], &key),
     }});
-    let created = programs::pause::until("the request is created", TIMEOUT, async || {
+    let created = rig::pause::until("the request is created", TIMEOUT, async || {
         api.create(REQUESTS, &object).await.map_err(|error| error.to_string())
     });
     created.await.expect("the token may request certificates");
@@ -173,7 +173,7 @@ async fn cluster_info_follows_the_server_with_the_newest_keys() {
     let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
     for count in 2..5 {
         ahead.send_modify(|it| it.servers.push(listed("added", count)));
-        let published = programs::pause::until("the server is listed", TIMEOUT, async || {
+        let published = rig::pause::until("the server is listed", TIMEOUT, async || {
             let (list, cas) = admin.api.cluster_info().await.expect("read").expect("published");
             assert_eq!(cas.ca_pem().as_deref(), Some(&b"ahead"[..]));
             (list.servers.len() == usize::from(count)).then_some(()).ok_or(format!("{list:?}"))

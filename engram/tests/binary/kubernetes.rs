@@ -20,7 +20,7 @@ impl Kubectl {
     /// Locates the pinned kubectl, and panics if it is missing. Mark tests that call this `#[ignore
     /// = "needs kubectl"]`.
     pub(crate) fn find(kubeconfig: &Path) -> Self {
-        Kubectl { program: programs::kubectl(), kubeconfig: kubeconfig.to_owned() }
+        Kubectl { program: rig::kubectl(), kubeconfig: kubeconfig.to_owned() }
     }
 
     /// Returns a kubectl for the same server as a different user. `user` is the user section of a

@@ -68,7 +68,7 @@ async fn peers_form_a_cluster_over_unix_sockets_with_tls() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn unix_socket_url_without_a_path_is_created_in_the_working_directory() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let etcd = peers.join("etcd");
     for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
         let folder = tempfile::tempdir().expect("a folder");
@@ -102,7 +102,7 @@ async fn run_until_failure(program: &Path, args: &[String]) -> (ExitStatus, Stri
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn port_is_shared_only_if_both_members_enable_reuse_port_as_in_etcd() {
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let etcd = peers.join("etcd");
     for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
         let folder = tempfile::tempdir().expect("a folder");

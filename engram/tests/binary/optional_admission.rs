@@ -169,7 +169,7 @@ async fn start_server(
     folder: &Path,
     port: u16,
     plugins: &str,
-) -> (programs::Process, Kubectl) {
+) -> (rig::Process, Kubectl) {
     let line = format!(
         "--etcd-servers=http://127.0.0.1:{port} --bind-address=127.0.0.1 --secure-port={} \
          --advertise-address=127.0.0.1 --endpoint-reconciler-type=none --cert-dir=certificates \
@@ -180,15 +180,15 @@ async fn start_server(
          --admission-control-config-file=admission.yaml",
         port + 100
     );
-    let mut command = programs::with_this_thread(program);
+    let mut command = rig::with_this_thread(program);
     command.args(line.split(' ')).current_dir(folder);
-    let server = programs::Process::start("api", command, &folder.join("log")).expect("it starts");
+    let server = rig::Process::start("api", command, &folder.join("log")).expect("it starts");
     let kubectl = Kubectl::find(&folder.join("none")).as_user(port + 100, "admin", "{token: a}");
     let is_ready = async || match kubectl.run("get --raw /readyz").await {
         (0, _) => Ok(()),
         _ => Err(server.tail()),
     };
-    programs::pause::until("readiness", TIMEOUT * 4, is_ready).await.expect("it is ready");
+    rig::pause::until("readiness", TIMEOUT * 4, is_ready).await.expect("it is ready");
     (server, kubectl)
 }
 
@@ -247,6 +247,6 @@ async fn optional_plugins_change_and_reject_objects() {
 #[tokio::test]
 #[ignore = "needs kubectl, kubernetes"]
 async fn kube_apiserver_gives_the_same_responses() {
-    let program = programs::peers_with(&["kube-apiserver"]).join("kube-apiserver");
+    let program = rig::peers_with(&["kube-apiserver"]).join("kube-apiserver");
     check_responses(&program, tempfile::tempdir().expect("a folder").path()).await;
 }

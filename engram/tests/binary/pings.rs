@@ -141,7 +141,7 @@ async fn start_engram_and_etcd(
     scheme: &str,
     more: &str,
 ) -> ([u16; 2], [Process; 2]) {
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let (own, upstream) = (free_ports(), free_ports());
     let mut own_flags = flags(&folder.join("own"), scheme, own, more);
     own_flags.insert(0, "server".to_owned());

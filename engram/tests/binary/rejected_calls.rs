@@ -55,7 +55,7 @@ const PAGES: &[ProbeRequest] =
 /// Starts Engram and etcd with the same flags. With `split`, plain HTTP gets its own port, 100
 /// above the client port.
 async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> [Process; 2] {
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let args = |name: &str, port: u16| {
         let pages = format!("--listen-client-http-urls {scheme}://127.0.0.1:{}", port + 100);
         let more = format!("{more} {}", if split { pages.as_str() } else { "" });

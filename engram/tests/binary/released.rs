@@ -103,6 +103,6 @@ async fn run_in(folder: &Path, program: &Path, args: &[&str]) -> String {
 /// Repeats an attempt until it succeeds. Panics with its last error after the timeout.
 async fn eventually<T>(claim: &str, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
     let attempt = async || attempt().await.map_err(|error| format!("{error:#}"));
-    let result = programs::pause::until(claim, TIMEOUT, attempt).await;
+    let result = rig::pause::until(claim, TIMEOUT, attempt).await;
     result.unwrap_or_else(|error| panic!("{error}"))
 }

@@ -81,7 +81,7 @@ pub(crate) fn assert_lines(text: &str, patterns: &[&str]) {
     let mut lines = text.lines();
     for pattern in patterns {
         assert!(
-            lines.any(|line| programs::glob(&format!("*{pattern}*"), line)),
+            lines.any(|line| rig::glob(&format!("*{pattern}*"), line)),
             "no {pattern:?} in:\n{text}"
         );
     }

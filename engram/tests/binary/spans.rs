@@ -185,7 +185,7 @@ async fn spans_from_both(
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_collector_receives_the_same_call_spans_as_from_etcd() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (port, mut received) = collector().await;
     let (own, upstream) = (free_ports(), free_ports());

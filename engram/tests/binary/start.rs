@@ -215,7 +215,7 @@ async fn invoked_as_etcdctl_or_etcdutl_the_binary_prints_the_same_output() {
     let (code, health) = etcdctl(&own, &format!("{endpoint} endpoint health")).await;
     assert_eq!(code, 0, "{health}");
     assert!(health.contains("is healthy: successfully committed proposal"), "{health}");
-    let upstream = programs::peers_with(&["etcdctl"]);
+    let upstream = rig::peers_with(&["etcdctl"]);
     for line in [
         "get a",
         "put a 2",

@@ -73,7 +73,7 @@ fn flag(name: &str, file: &Path) -> String {
 #[tokio::test]
 #[ignore = "needs etcd, kubectl"]
 async fn objects_are_stored_in_etcd_over_tls() {
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let it = StoreCertificates::new();
     let _store = started(&peers.join("etcd"), it.store_flags(&["127.0.0.1"]), it.port).await;
     let _server = it.apiserver("", "ready to serve").await;

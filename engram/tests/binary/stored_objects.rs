@@ -185,7 +185,7 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
     kubectl.ok("create clusterrolebinding eve --clusterrole=cluster-admin --user=eve").await;
     kubectl.until("auth can-i get secrets --as=eve", "yes").await;
 
-    let program = programs::kubectl();
+    let program = rig::kubectl();
     let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
     let args = [&kubeconfig, "get", "--raw", "/api/v1/namespaces?watch=true"];
     let mut watch = command(&program, &args).stdout(Stdio::piped()).spawn().expect("it starts");
@@ -233,6 +233,6 @@ async fn restoring_the_store_reverts_permissions_and_controllers_keep_working() 
 #[tokio::test]
 #[ignore = "needs etcd, kubectl"]
 async fn a_restored_etcd_is_noticed_although_it_has_passed_the_old_revision() {
-    let peers = programs::peers_with(&["etcd", "etcdutl"]);
+    let peers = rig::peers_with(&["etcd", "etcdutl"]);
     restore_under_api_server(Some(&peers), 200).await;
 }

@@ -20,7 +20,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Returns a free client port for which the ports at +1, +100, +101, +200 and +201 are free too,
 /// and +300 for the Kubernetes API.
 pub(crate) fn free_ports() -> u16 {
-    programs::free_port_with(&[1, 100, 101, 200, 201, 300]).expect("free ports")
+    rig::free_port_with(&[1, 100, 101, 200, 201, 300]).expect("free ports")
 }
 
 fn flags(data_dir: &Path, port: u16, cluster: &str) -> [String; 6] {

@@ -30,7 +30,7 @@ async fn start_error(data_dir: &Path, port: u16, more: &str) -> String {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     // A clean stop commits the member list, which a take-over needs.
@@ -68,7 +68,7 @@ async fn an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_separate_wal_directory_is_imported_with_the_data() {
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let data_dir = folder.path().join("data");
@@ -91,7 +91,7 @@ async fn a_separate_wal_directory_is_imported_with_the_data() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn members_restored_by_etcdutl_start_as_one_cluster() {
-    let peers = programs::peers_with(&["etcd", "etcdctl", "etcdutl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl", "etcdutl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let data_dir = folder.path().join("old");
@@ -139,7 +139,7 @@ async fn members_restored_by_etcdutl_start_as_one_cluster() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn importing_one_of_several_etcd_members_needs_force_new_cluster() {
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports()];
     let cluster = format!(

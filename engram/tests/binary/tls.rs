@@ -88,7 +88,7 @@ pub(crate) fn reason(text: &str) -> String {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn client_certificates_are_accepted_and_rejected_like_etcd() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -410,7 +410,7 @@ pub(crate) async fn wait_for_log_line(log: &Path, wanted: &str) -> String {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn clients_connect_over_unix_sockets_and_auto_tls() {
-    let peers = programs::peers_with(&["etcdctl"]);
+    let peers = rig::peers_with(&["etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let socket = folder.path().join("client.sock");
     let secure = folder.path().join("secure.sock");
@@ -485,7 +485,7 @@ async fn invalid_tls_files_fail_startup_with_a_reason() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn invalid_tls_versions_and_cipher_suites_are_rejected_like_etcd() {
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let etcd = peers.join("etcd");
     let cases = [
         ("--tls-min-version=TLS1.1", "unexpected TLS version \"TLS1.1\""),
@@ -542,7 +542,7 @@ async fn dial_with(
 async fn only_the_configured_tls_versions_and_cipher_suites_are_accepted() {
     use rustls::crypto::aws_lc_rs::cipher_suite as suites;
     use rustls::version::{TLS12, TLS13};
-    let peers = programs::peers_with(&["etcd"]);
+    let peers = rig::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));

@@ -19,7 +19,7 @@ struct TlsServers {
 
 impl TlsServers {
     async fn start(folder: &Path, more: &str) -> Self {
-        let peers = programs::peers_with(&["etcd", "etcdctl"]);
+        let peers = rig::peers_with(&["etcd", "etcdctl"]);
         let ports = [free_ports(), free_ports()];
         let logs = ["own.log", "upstream.log"].map(|name| folder.join(name));
         let args = |at: usize, name: &str| {

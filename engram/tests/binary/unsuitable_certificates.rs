@@ -66,7 +66,7 @@ impl MisfitServers {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like_etcd() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let usual = CertificateSpec::local("server", 1);
@@ -113,7 +113,7 @@ async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn unsuitable_client_certificates_are_handled_like_etcd() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -168,7 +168,7 @@ async fn unsuitable_client_certificates_are_handled_like_etcd() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn world_readable_keys_are_accepted_like_etcd_with_a_warning() {
-    let peers = programs::peers_with(&["etcd", "etcdctl"]);
+    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));

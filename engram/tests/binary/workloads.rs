@@ -82,15 +82,15 @@ async fn retention_policy_deletes_claims_and_ttl_deletes_finished_jobs() {
 #[tokio::test]
 #[ignore = "needs kubectl, kubernetes"]
 async fn switching_to_or_from_kube_controller_manager_restarts_no_pod() {
-    let peers = programs::peers_with(&["kube-controller-manager"]);
+    let peers = rig::peers_with(&["kube-controller-manager"]);
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
     let api = ApiServer::start(folder.path(), "api", port, port + 100).await;
     let kubectl = Kubectl::find(&api.kubeconfig);
     let start = |name: &str, program: &Path, arguments: [&str; 2]| {
-        let mut command = programs::with_this_thread(program);
+        let mut command = rig::with_this_thread(program);
         command.args(arguments).args(["--leader-elect=false", "--kubeconfig"]).arg(&api.kubeconfig);
-        programs::Process::start(name, command, &folder.path().join(name)).expect("it starts")
+        rig::Process::start(name, command, &folder.path().join(name)).expect("it starts")
     };
     let these = "--controllers=statefulset-controller,daemonset-controller";
     let others = "--controllers=*,-statefulset-controller,-daemonset-controller";

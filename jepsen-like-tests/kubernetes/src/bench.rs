@@ -54,7 +54,7 @@ struct Figure {
 
 /// Measures both sides and prints the table. Returns the number of rows.
 pub async fn run(programs: &Programs, folder: &Path, plan: ApiBenchPlan) -> Result<usize> {
-    programs::raise_file_limit();
+    rig::raise_file_limit();
     let mut rounds = [Vec::new(), Vec::new()];
     for round in 0..plan.rounds.get() {
         for (rounds, (name, api, store)) in rounds.iter_mut().zip(SIDES) {

@@ -46,7 +46,7 @@ pub async fn run(programs: &Programs, api: Api, only: &str) -> Result<()> {
             }
         }
     }
-    programs::finish("ecosystem", passed, failed, "engram-kubernetes ecosystem")
+    rig::finish("ecosystem", passed, failed, "engram-kubernetes ecosystem")
 }
 
 /// Runs a script on a new cluster and returns its output.
@@ -54,14 +54,14 @@ async fn run_script(programs: &Programs, api: Api, script: &Path) -> Result<Stri
     let folder = tempfile::tempdir()?;
     let mut side = Side::start(programs, folder.path(), "side", api, Store::Engram, FLAGS).await?;
     side.start_engram_controllers(programs, &["--sim-nodes=2"])?;
-    let mut command = programs::with_this_thread(Path::new("bash"));
+    let mut command = rig::with_this_thread(Path::new("bash"));
     command
         .arg(script)
         .current_dir(folder.path())
         .env("HOME", folder.path())
         .env("KUBECONFIG", &side.kubeconfig)
-        .env("PEERS", programs::peers()?)
-        .env("ECOSYSTEM", programs::cache()?.join("ecosystem"))
+        .env("PEERS", rig::peers()?)
+        .env("ECOSYSTEM", rig::cache()?.join("ecosystem"))
         .env("WEBHOOK_PORT", free_ports(1)?[0].to_string());
     let mut process = Process::start("script", command, &folder.path().join("script.out"))?;
     let ended = pause::until("the script ends", SCRIPT_TIMEOUT, async || {

@@ -33,4 +33,4 @@ pub mod webhook_server;
 mod widget_conversion;
 pub mod workload;
 
-pub(crate) use programs::pause;
+pub(crate) use rig::pause;

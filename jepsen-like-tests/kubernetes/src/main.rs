@@ -20,7 +20,7 @@ use engram_kubernetes_harness::{
     bench, control_plane, cost, ecosystem, encrypted, extremes, front_end, job_handover, kubectl,
     page, record, swap, take_over, walk,
 };
-use programs::finish;
+use rig::finish;
 
 /// Runs the same tests against upstream Kubernetes and Engram, and compares the results.
 #[derive(Debug, Parser)]

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail};
 
-pub use programs::{Process, Programs, free_ports};
+pub use rig::{Process, Programs, free_ports};
 
 /// Locates the programs of a run.
 ///
@@ -25,7 +25,7 @@ pub fn start(name: &str, program: &Path, arguments: &[String], folder: &Path) ->
     if !program.is_file() {
         bail!("{} is missing", program.display());
     }
-    let mut command = programs::with_this_thread(program);
+    let mut command = rig::with_this_thread(program);
     command.args(arguments).current_dir(folder);
     // Measure the upstream programs with their default garbage collector settings.
     command.env_remove("GOGC").env_remove("GOMEMLIMIT");

@@ -83,7 +83,7 @@ impl RuleCase {
 #[test]
 #[ignore = "needs cel-tests"]
 fn custom_resource_rules_pass_and_fail_as_in_upstream_tests() {
-    let folder = programs::go_module(DEFINITIONS);
+    let folder = rig::go_module(DEFINITIONS);
     let source = std::fs::read_to_string(folder.join("validation_test.go")).expect("it is there");
     let mut tally = Tally::default();
     for row in go::rows(&source, "func TestValidationExpressions(") {
@@ -130,7 +130,7 @@ fn custom_resource_rules_pass_and_fail_as_in_upstream_tests() {
 #[test]
 #[ignore = "needs cel-tests"]
 fn rule_costs_match_upstream_tests() {
-    let folder = programs::go_module(DEFINITIONS);
+    let folder = rig::go_module(DEFINITIONS);
     let mut tally = Tally::default();
     for (file, start, is_estimate) in [
         ("celcoststability_test.go", "func TestCelCostStability(", false),
@@ -169,7 +169,7 @@ fn rule_costs_match_upstream_tests() {
 #[test]
 #[ignore = "needs cel-tests"]
 fn expressions_pass_the_cel_conformance_tests() {
-    let folder = programs::go_module(CONFORMANCE);
+    let folder = rig::go_module(CONFORMANCE);
     let mut tally = Tally::default();
     for file in [
         "basic",

@@ -22,7 +22,7 @@ fn engram_documents() -> OpenApi {
 /// Returns the path, Engram's document and Kubernetes' document for every group version that both
 /// serve.
 fn documents() -> Vec<(String, Value, Value)> {
-    let folder = programs::go_module(DOCUMENTS);
+    let folder = rig::go_module(DOCUMENTS);
     let resources = Schema::builtin().resources().iter();
     let mut paths: BTreeSet<String> = resources
         .filter(|resource| resource.version != "v1beta1")
@@ -153,7 +153,7 @@ fn openapi_v3_operations_match_the_published_documents() {
 #[test]
 #[ignore = "needs cel-tests"]
 fn openapi_v2_definitions_and_operations_match_the_published_document() {
-    let folder = programs::go_module(DOCUMENTS);
+    let folder = rig::go_module(DOCUMENTS);
     let upstream = std::fs::read(folder.join("swagger.json")).expect("a file");
     let upstream: Value = serde_json::from_slice(&upstream).expect("JSON");
     let actual: Value =

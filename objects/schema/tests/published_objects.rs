@@ -27,7 +27,7 @@ fn kind(name: &str) -> TypeId {
 }
 
 fn published() -> Vec<PublishedObject> {
-    let folder = programs::go_module(OBJECTS);
+    let folder = rig::go_module(OBJECTS);
     let mut found = Vec::new();
     for entry in std::fs::read_dir(&folder).expect("the folder is there") {
         let path = entry.expect("an entry").path();

@@ -188,7 +188,7 @@ fn spawn(root: &Path, stage: &Stage, lane: Option<&str>) -> Result<Child> {
         .arg(&stage.program)
         .args(&stage.arguments)
         .envs(stage.variables.iter().cloned())
-        .envs(lane.map(|lane| (programs::LANE_VARIABLE, lane)))
+        .envs(lane.map(|lane| (rig::LANE_VARIABLE, lane)))
         .env("CARGO_TERM_COLOR", "never")
         .current_dir(root)
         .stdin(Stdio::null())

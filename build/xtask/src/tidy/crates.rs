@@ -170,7 +170,7 @@ pub(crate) const CRATES: &[Crate] = &[
         folder: "objects/cel",
         is: "the expression language of rules and policies: checked, priced, evaluated on JSON",
         uses: &["values"],
-        tests_use: &["programs"],
+        tests_use: &["rig"],
     },
     Crate {
         name: "schema",
@@ -178,7 +178,7 @@ pub(crate) const CRATES: &[Crate] = &[
         folder: "objects/schema",
         is: "the schema of Kubernetes' kinds, and the codecs and patches that it drives",
         uses: &["values"],
-        tests_use: &["programs"],
+        tests_use: &["rig"],
     },
     Crate {
         name: "credentials",
@@ -210,7 +210,7 @@ pub(crate) const CRATES: &[Crate] = &[
         folder: "objects/api-storage",
         is: "Kubernetes objects in the etcd service: storage, encryption at rest, watch cache",
         uses: &["values", "schema", "credentials", "proto", "services", "api_base"],
-        tests_use: &["programs"],
+        tests_use: &["rig"],
     },
     Crate {
         name: "registry",
@@ -311,7 +311,7 @@ pub(crate) const CRATES: &[Crate] = &[
             "scheduler",
             "simulated_nodes",
         ],
-        tests_use: &["programs"],
+        tests_use: &["rig"],
     },
     Crate {
         name: "cluster_tools",
@@ -360,11 +360,11 @@ pub(crate) const CRATES: &[Crate] = &[
             "cluster_tools",
             "archive",
         ],
-        tests_use: &["programs", "kubernetes_harness"],
+        tests_use: &["rig", "kubernetes_harness"],
     },
     Crate {
-        name: "programs",
-        package: "engram-programs",
+        name: "rig",
+        package: "engram-rig",
         folder: "jepsen-like-tests/rig",
         is: "finds the programs that tests drive, starts and stops them",
         uses: &[],
@@ -391,7 +391,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-harness",
         folder: "jepsen-like-tests/store/harness",
         is: "breaks clusters of real binaries from outside and checks their histories",
-        uses: &["programs", "checkers", "credentials", "proto", "services"],
+        uses: &["rig", "checkers", "credentials", "proto", "services"],
         tests_use: &[],
     },
     Crate {
@@ -399,7 +399,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-kubernetes-harness",
         folder: "jepsen-like-tests/kubernetes",
         is: "compares the control plane with the real Kubernetes programs",
-        uses: &["programs", "schema", "credentials"],
+        uses: &["rig", "schema", "credentials"],
         tests_use: &[],
     },
     Crate {
@@ -407,7 +407,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "engram-fuzz",
         folder: "jepsen-like-tests/store/fuzz",
         is: "fuzzes the parsers of requests and files",
-        uses: &["programs", "proto", "store", "bbolt", "etcd_wal", "raft", "server"],
+        uses: &["rig", "proto", "store", "bbolt", "etcd_wal", "raft", "server"],
         tests_use: &[],
     },
     Crate {
@@ -415,7 +415,7 @@ pub(crate) const CRATES: &[Crate] = &[
         package: "xtask",
         folder: "build/xtask",
         is: "checks dependencies, the style limits and the generated files; runs the suites",
-        uses: &["programs"],
+        uses: &["rig"],
         tests_use: &[],
     },
 ];

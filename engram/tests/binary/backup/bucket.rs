@@ -36,8 +36,8 @@ static SNAPSHOT_READS: AtomicUsize = AtomicUsize::new(0);
 /// Starts an S3 server behind a proxy that has the given fault. Returns it with the archive's URL.
 async fn start_bucket(shell: &Shell, fault: Arc<AtomicU8>) -> (Process, String) {
     let (program, port) = (
-        programs::peers_with(&["start-s3"]).join("start-s3"),
-        programs::free_port_with(&[1, 2, 3, 4, 5, 6, 7]).expect("free ports"),
+        rig::peers_with(&["start-s3"]).join("start-s3"),
+        rig::free_port_with(&[1, 2, 3, 4, 5, 6, 7]).expect("free ports"),
     );
     let mut start = command(&program, &["s3", &port.to_string()]);
     start.current_dir(&shell.0).envs(CREDENTIALS).env("PATH", "/usr/bin:/bin");
@@ -141,7 +141,7 @@ async fn a_hundred_revisions_restore_to_their_hashes_despite_killed_leaders_and_
             );
             hashes.extend(change_and_hash(channel, &mut random, key).await);
             rounds.set(hashes.len());
-            programs::pause::pause(Duration::from_millis(30)).await;
+            rig::pause::pause(Duration::from_millis(30)).await;
         }
     };
     let write_more = async || {

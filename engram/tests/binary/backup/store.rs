@@ -87,8 +87,7 @@ async fn restarts_continue_the_timeline_and_rehearsals_and_etcd_find_the_live_ha
     let status: serde_json::Value = serde_json::from_str(&status).unwrap();
     assert!(status["revision"].as_i64() > Some(1 << 40), "the last row is raised: {status}");
     shell.ok("backup restore archive --keep-revision --output=file").await;
-    let mut hashkv =
-        command(&programs::peers_with(&["etcdutl"]).join("etcdutl"), &["hashkv", "file"]);
+    let mut hashkv = command(&rig::peers_with(&["etcdutl"]).join("etcdutl"), &["hashkv", "file"]);
     let restored =
         String::from_utf8(hashkv.current_dir(&shell.0).output().await.unwrap().stdout).unwrap();
     assert_lines(

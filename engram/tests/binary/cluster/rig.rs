@@ -56,7 +56,7 @@ impl TestServer {
             process: None,
             name: name.to_owned(),
             address: "127.0.0.1",
-            port: programs::free_port_with(&[1, 2]).expect("free ports"),
+            port: rig::free_port_with(&[1, 2]).expect("free ports"),
             environment: Vec::new(),
             home: tempfile::tempdir().expect("a folder"),
         }

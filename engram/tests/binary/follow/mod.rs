@@ -34,7 +34,7 @@ impl Side {
             identity(&[port], 0),
             port + 1
         );
-        let program = programs::peers_with(&["etcd"]).join("etcd");
+        let program = rig::peers_with(&["etcd"]).join("etcd");
         let child =
             command(&program, &Vec::from_iter(line.split(' '))).current_dir(&shell.0).spawn();
         Self {

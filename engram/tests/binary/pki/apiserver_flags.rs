@@ -16,7 +16,7 @@ use crate::support::{Process, command, engram, run};
 #[tokio::test]
 #[ignore = "needs kubernetes"]
 async fn every_flag_in_the_help_of_kube_apiserver_is_known() {
-    let real = programs::peers_with(&["kube-apiserver"]).join("kube-apiserver");
+    let real = rig::peers_with(&["kube-apiserver"]).join("kube-apiserver");
     let help = command(&real, &["--help"]).output().await.expect("it runs").stdout;
     let help = String::from_utf8(help).expect("text");
     let mut args = vec!["apiserver"];

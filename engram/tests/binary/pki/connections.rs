@@ -136,7 +136,7 @@ async fn client_over_the_connection_limit_waits_for_a_connection_to_close() {
 
 #[tokio::test]
 async fn default_connection_limit_allows_5000_nodes() {
-    assert!(programs::raise_file_limit() >= 8192, "this test needs 8192 open files");
+    assert!(rig::raise_file_limit() >= 8192, "this test needs 8192 open files");
     let rig = Rig::start().await;
     let _server = rig.apiserver("").await;
     let mut nodes = Vec::new();

@@ -63,11 +63,11 @@ async fn prepare() -> (Rig, Pair) {
     (Rig { store, port: port + 100, folder }, admin)
 }
 
-fn start(rig: &Rig, name: &str, line: &str) -> programs::Process {
+fn start(rig: &Rig, name: &str, line: &str) -> rig::Process {
     std::os::unix::fs::symlink(engram(), rig.path(name)).expect("linked");
-    let mut command = programs::with_this_thread(&rig.path(name));
+    let mut command = rig::with_this_thread(&rig.path(name));
     command.args(line.split_whitespace()).current_dir(&rig.folder).env_clear();
-    programs::Process::start(name, command, &rig.path(&format!("{name}.log"))).expect("it starts")
+    rig::Process::start(name, command, &rig.path(&format!("{name}.log"))).expect("it starts")
 }
 
 /// Checks that a Deployment runs, and that the programs hold their leases and pass their probes.

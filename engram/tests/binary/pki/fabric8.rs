@@ -7,7 +7,7 @@ use super::rig::Rig;
 #[tokio::test]
 #[ignore = "needs fabric8"]
 async fn fabric8_lists_namespaces_with_each_generated_kubeconfig() {
-    let home = programs::cache().expect("the cache").join("fabric8");
+    let home = rig::cache().expect("the cache").join("fabric8");
     let rig = Rig::start().await;
     let _server = rig.apiserver("").await;
     for file in ["pki/admin.kubeconfig", "pki/controllers.kubeconfig"] {

@@ -11,7 +11,7 @@ use crate::support::{Process, command};
 async fn start_provider(login: &LoginRig, ca: &Issuer) -> Process {
     login.rig.write_pair("provider-ca", &ca.pair);
     login.rig.write_pair("provider", &ca.issue(&[cn("provider")]));
-    let script = programs::cache().expect("a cache").join("oidc-provider/provider.mjs");
+    let script = rig::cache().expect("a cache").join("oidc-provider/provider.mjs");
     let port = login.rig.port + 100;
     let mut node = command("node".as_ref(), &[]);
     node.arg(script).arg(port.to_string()).current_dir(&login.rig.folder);

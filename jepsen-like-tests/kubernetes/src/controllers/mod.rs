@@ -111,7 +111,7 @@ pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
     let failed: u64 = try_join_all(pairs).await?.into_iter().sum();
     let again: Vec<_> = std::env::args().collect();
     let suite = if flags.faults { "controllers with faults" } else { "controller scenarios" };
-    programs::finish(suite, count - failed, failed, &again.join(" "))
+    rig::finish(suite, count - failed, failed, &again.join(" "))
 }
 
 /// Returns the files of the scripted scenarios, sorted.

@@ -73,7 +73,7 @@ pub async fn run(programs: &Programs, flags: &CostFlags) -> Result<()> {
     let mut cases = cases::all(&paths)?;
     if !flags.only.is_empty() {
         let patterns: Vec<_> = flags.only.iter().map(|only| format!("*{only}*")).collect();
-        cases.retain(|case| patterns.iter().any(|it| programs::glob(it, &case.name())));
+        cases.retain(|case| patterns.iter().any(|it| rig::glob(it, &case.name())));
     }
     flags.shard.retain(&mut cases);
     ensure!(!cases.is_empty(), "no case has such a name");
@@ -93,7 +93,7 @@ pub async fn run(programs: &Programs, flags: &CostFlags) -> Result<()> {
         }
     }
     println!("the larger requests by status code: {:?}", meter.statuses);
-    programs::finish("request cost", cases.len() as u64 - failed, failed, "the commands above")
+    rig::finish("request cost", cases.len() as u64 - failed, failed, "the commands above")
 }
 
 struct CostMeter<'a> {

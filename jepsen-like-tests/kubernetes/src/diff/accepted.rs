@@ -3,7 +3,7 @@
 //! Invariants: `docs/testing/kubernetes.md` shows this table. A row accepts no more than its
 //! reason explains, and names the suite that fails when the row matches nothing.
 
-use programs::glob;
+use rig::glob;
 use serde_json::Value;
 
 use super::report::Difference;

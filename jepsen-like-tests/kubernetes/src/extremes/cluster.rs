@@ -49,7 +49,7 @@ impl DevCluster {
     pub(super) async fn start(programs: &Programs) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let data = folder.path().join("data");
-        let (store_port, port) = (programs::free_port_with(&[1])?, free_ports(1)?[0]);
+        let (store_port, port) = (rig::free_port_with(&[1])?, free_ports(1)?[0]);
         let mut command = limit_memory(programs)?;
         command.args(["dev", "--history", "--data-dir"]).arg(&data);
         command.args([format!("--client-port={store_port}"), format!("--kube-port={port}")]);
@@ -174,7 +174,7 @@ impl DevCluster {
 
 /// Returns a command that runs Engram under the memory limit.
 pub(super) fn limit_memory(programs: &Programs) -> Result<std::process::Command> {
-    let mut command = programs::with_this_thread(Path::new("prlimit"));
+    let mut command = rig::with_this_thread(Path::new("prlimit"));
     command.arg(format!("--data={MEMORY_BYTES_MAX}")).arg(std::path::absolute(&programs.engram)?);
     command.env("RUST_BACKTRACE", "0");
     Ok(command)

@@ -55,7 +55,7 @@ pub struct ExtremesFlags {
 
 impl ExtremesFlags {
     fn selects(&self, name: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|it| programs::glob(&format!("*{it}*"), name))
+        self.only.is_empty() || self.only.iter().any(|it| rig::glob(&format!("*{it}*"), name))
     }
 }
 
@@ -256,7 +256,7 @@ impl ExtremesTally {
         println!("{reached} of {tried} fields were stored with at least one value");
         let failed: u64 = self.failures.values().sum();
         let passed = (sent as u64).saturating_sub(failed);
-        programs::finish("extreme values", passed, failed, "the commands above")?;
+        rig::finish("extreme values", passed, failed, "the commands above")?;
         let is_enough = accepted * 100 >= sent * ACCEPTED_PERCENT_MIN;
         ensure!(is_enough || !flags.only.is_empty(), "too few values were accepted; try --explain");
         Ok(())

@@ -83,7 +83,7 @@ pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     }
     let count = |wanted: bool| results.iter().filter(|result| **result == wanted).count() as u64;
     let again = format!("engram-kubernetes front-end --seed {seed}");
-    programs::finish("Kubernetes front end", count(true), count(false), &again)
+    rig::finish("Kubernetes front end", count(true), count(false), &again)
 }
 
 /// Starts both servers, and waits for the objects that they create after they are ready.

@@ -5,7 +5,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use programs::glob;
+use rig::glob;
 
 /// A command line, lines of its output, and why they differ. `*` matches any text.
 pub const ACCEPTED: [(&str, &[&str], &str); 5] = [

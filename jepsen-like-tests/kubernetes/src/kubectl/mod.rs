@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use programs::transcript::script::{self, Section};
-use programs::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide as Home};
+use rig::transcript::script::{self, Section};
+use rig::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide as Home};
 
 use self::accepted::RemovedLines;
 use crate::sides::Side;

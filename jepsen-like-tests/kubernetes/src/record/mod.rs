@@ -11,7 +11,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use programs::finish;
+use rig::finish;
 
 use self::cases::split_word;
 use crate::process::Programs;

@@ -18,7 +18,7 @@ const WORKLOADS: [&str; 3] = ["deployment/web", "statefulset/db", "daemonset/age
 
 /// Installs the definitions of cert-manager and the Gateway API, and the latter's examples.
 pub(super) async fn install_projects(cluster: &ControlPlane<'_>) -> Result<()> {
-    let projects = programs::cache()?.join("ecosystem");
+    let projects = rig::cache()?.join("ecosystem");
     let [certificates, gateways, examples] = [
         "cert-manager/deploy/crds",
         "gateway-api/config/crd/standard",

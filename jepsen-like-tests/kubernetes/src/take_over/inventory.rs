@@ -225,7 +225,7 @@ fn report(failures: &[String]) -> Result<()> {
 }
 
 fn matches_any(patterns: &[&str], path: &str) -> bool {
-    patterns.iter().any(|pattern| programs::glob(pattern, path))
+    patterns.iter().any(|pattern| rig::glob(pattern, path))
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {

@@ -29,7 +29,7 @@ pub async fn run(programs: &Programs, successor: Api) -> Result<()> {
     if checks.failed > 0 {
         println!("the logs and the data are in {}", folder.keep().display());
     }
-    programs::finish("take-over", checks.passed, checks.failed, "engram-kubernetes take-over")
+    rig::finish("take-over", checks.passed, checks.failed, "engram-kubernetes take-over")
 }
 
 async fn move_and_return(

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Parser;
 use engram_fuzz::{TARGETS, drive, target};
-use programs::finish;
+use rig::finish;
 
 /// Fuzz the code that parses external input.
 #[derive(Debug, Parser)]

@@ -127,7 +127,7 @@ impl Choice {
 ///
 /// *Errors*: a server did not start.
 pub async fn run(programs: &Programs, folder: &Path, choice: &Choice) -> Result<ClientsOutcome> {
-    let cache = programs::cache()?.join("clients");
+    let cache = rig::cache()?.join("clients");
     let chosen = LIBRARIES.iter().filter(|library| choice.includes(library.name));
     let driven = chosen.map(|library| run_against_both(programs, folder, &cache, library));
     let mut driven = futures::stream::iter(driven).buffered(AT_ONCE);

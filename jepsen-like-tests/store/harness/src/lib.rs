@@ -27,4 +27,4 @@ pub mod silent;
 pub mod snapshots;
 mod trust;
 
-pub(crate) use programs::pause;
+pub(crate) use rig::pause;

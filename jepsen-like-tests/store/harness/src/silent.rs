@@ -112,7 +112,7 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
 
 /// Caps the number of connections per port to fit this process's open file limit.
 fn cap_to_file_limit(wanted: usize) -> usize {
-    let files = programs::raise_file_limit();
+    let files = rig::raise_file_limit();
     let each = usize::try_from(files.saturating_sub(FILES_RESERVED) / 2).unwrap_or(usize::MAX);
     if each < wanted {
         println!("silent: only {each} of each kind, since {files} files may be open");

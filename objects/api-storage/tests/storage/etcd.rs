@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use engram_api_storage::storage::Storage;
-use programs::Process;
+use rig::Process;
 use tempfile::TempDir;
 
 /// A running etcd process, which is stopped when the test ends.
@@ -19,9 +19,9 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Starts etcd on free ports.
     pub(crate) fn start() -> Etcd {
-        let program = programs::peers_with(&["etcd"]).join("etcd");
+        let program = rig::peers_with(&["etcd"]).join("etcd");
         let dir = tempfile::tempdir().expect("a directory");
-        let ports = programs::free_ports(2).expect("free ports");
+        let ports = rig::free_ports(2).expect("free ports");
         let process = spawn(&program, &dir, &ports);
         Etcd { process, program, dir, ports }
     }

@@ -54,7 +54,7 @@ async fn keys_are_stored_under_the_prefix_and_prefixes_are_isolated() {
 #[ignore = "needs etcd"]
 async fn calls_fail_over_from_a_dead_endpoint() {
     let etcd = Etcd::start();
-    let port = programs::free_ports(1).expect("a free port")[0];
+    let port = rig::free_ports(1).expect("a free port")[0];
     let dead = format!("http://127.0.0.1:{port}");
     let storage = storage(&[dead, etcd.url()]);
     etcd.ready(&storage).await;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Namespace;
 use kube::{Api, Client, Config};
-use programs::Process;
+use rig::Process;
 
 /// The etcd and kube-apiserver processes. Dropping this value stops them, the API server first.
 pub(crate) struct Cluster {
@@ -22,7 +22,7 @@ impl Cluster {
     /// Starts etcd and kube-apiserver without waiting for them to be ready.
     pub(crate) fn start(peers: &Path) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let ports = programs::free_ports(3).expect("free ports");
+        let ports = rig::free_ports(3).expect("free ports");
         let [etcd, peer, port] = ports[..] else { unreachable!("three ports were requested") };
         let path = |name: &str| folder.path().join(name).display().to_string();
         let tokens = format!("{TOKEN},admin,admin,\"system:masters\"\n");
@@ -53,7 +53,7 @@ impl Cluster {
             "--disable-admission-plugins=ServiceAccount".to_owned(),
         ];
         let start = |name: &str, arguments: &[String]| {
-            let mut command = programs::with_this_thread(&peers.join(name));
+            let mut command = rig::with_this_thread(&peers.join(name));
             command.args(arguments);
             let log = folder.path().join(format!("{name}.log"));
             Process::start(name, command, &log).expect("setpriv and the program start")

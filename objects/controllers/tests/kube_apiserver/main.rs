@@ -80,7 +80,7 @@ const ROOT_CA: &str = "a certificate";
 #[test]
 #[ignore = "needs etcd, kubernetes"]
 fn controllers_reach_the_declared_state_on_kube_apiserver() {
-    let peers = programs::peers_with(&["etcd", "kube-apiserver"]);
+    let peers = rig::peers_with(&["etcd", "kube-apiserver"]);
     // The processes are tied to the thread that starts them, so start them from this thread, which
     // outlives the test's work.
     let cluster = Cluster::start(&peers);

@@ -83,7 +83,7 @@ fn is_valid(pem: &str) -> bool {
 
 /// Starts unmodified etcdctl with the variables of a file in `home`.
 fn etcdctl_command(server: &TestServer, env: &str, line: &str) -> tokio::process::Command {
-    let program = programs::peers_with(&["etcdctl"]).join("etcdctl");
+    let program = rig::peers_with(&["etcdctl"]).join("etcdctl");
     let script = format!(
         ". ./{env} && exec {} --dial-timeout=20s --command-timeout=20s {line} 2>&1",
         program.display()

@@ -67,7 +67,7 @@ pub struct BadInputOutcome {
 impl BadInputOutcome {
     /// Records a check that cannot run on this machine, and reports it as not run.
     fn skip(&mut self, row: u8, name: &str, reason: &str) {
-        programs::not_run(&format!("bad input, row {row}, {name}"), reason);
+        rig::not_run(&format!("bad input, row {row}, {name}"), reason);
         self.ran.insert((row, name.to_owned()));
     }
 

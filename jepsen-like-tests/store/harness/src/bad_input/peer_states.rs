@@ -251,7 +251,7 @@ async fn check_oversized_message(member: &Member, path: &str, expected: &str) ->
     let response =
         tokio::time::timeout(RESPONSE_TIMEOUT, response).await.context("no response")??;
     driving.abort();
-    ensure!(programs::glob(expected, &response), "unexpected response: {response}");
+    ensure!(rig::glob(expected, &response), "unexpected response: {response}");
     guard::after(member, before, CASE_BYTES_MAX).await
 }
 

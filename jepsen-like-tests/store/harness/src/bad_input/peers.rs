@@ -184,7 +184,7 @@ async fn run_case(
         }
         crate::pause::pause(POLL).await;
     };
-    ensure!(programs::glob(expected, &reply), "expected {expected}, got {reply}");
+    ensure!(rig::glob(expected, &reply), "expected {expected}, got {reply}");
     put(member).await.context("a put afterwards")?;
     ensure!(self::term(member).await? == term, "the term has changed");
     guard::after(member, before.with_pairs_of(member).await?, CASE_BYTES_MAX).await

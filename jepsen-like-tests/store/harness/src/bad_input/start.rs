@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use programs::Process;
+use rig::Process;
 
 use super::BadInputOutcome;
 use super::start_cases::{CASES, ExpectedStart, StartCase, StartSetup, TOOLS, prepare};

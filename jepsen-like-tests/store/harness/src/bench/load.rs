@@ -116,7 +116,7 @@ impl BenchLoad {
             command = Command::new(&programs.engram);
             command.args(["bench", self.workload]);
         } else {
-            command = Command::new(programs::cache()?.join("clients/go/bench"));
+            command = Command::new(rig::cache()?.join("clients/go/bench"));
             command.arg(self.workload);
             if let Ok(pem) = members[0].flag("--cert-file") {
                 command.arg(format!("--pem={pem}"));

@@ -68,7 +68,7 @@ pub async fn run(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
         println!("the histories and the members' logs are kept in {}", folder.keep().display());
     }
     let again = format!("engram-harness histories --seed {seed} --rounds {rounds}");
-    programs::finish("histories", results.len() as u64 - failed, failed, &again)
+    rig::finish("histories", results.len() as u64 - failed, failed, &again)
 }
 
 /// Runs rounds of `check`, which must pass, and gives their histories to Porcupine.

@@ -50,7 +50,7 @@ pub struct KnownFaults {
 
 /// Returns the path at which `build/fetch.sh old-etcd` installs Debian's etcd.
 pub(super) fn old_etcd() -> Result<PathBuf> {
-    let program = programs::cache()?.join("old-etcd/usr/bin/etcd");
+    let program = rig::cache()?.join("old-etcd/usr/bin/etcd");
     ensure!(program.is_file(), "{} is missing: run `build/fetch.sh old-etcd`", program.display());
     Ok(program)
 }

@@ -239,7 +239,7 @@ mod tests {
     async fn proxy_forwards_nothing_while_a_member_is_partitioned() {
         let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let listens = server.local_addr().expect("bound").port();
-        let called = programs::free_ports(1).expect("a port")[0];
+        let called = rig::free_ports(1).expect("a port")[0];
         let proxies = PeerProxies::open(&[(called, listens), (0, 1)]).await.expect("open");
         // The test process acts as the second member.
         proxies.set_pid(1, Some(std::process::id()));

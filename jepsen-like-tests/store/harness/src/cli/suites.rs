@@ -11,7 +11,7 @@ use engram_harness::{
     auth, bad_input, bench, check, clients, ctl, drills, etcdctl, metrics, rounds, silent,
     snapshots,
 };
-use programs::finish;
+use rig::finish;
 
 use super::{AUTH_REQUESTS, DrillSuite, Suite};
 
@@ -243,7 +243,7 @@ async fn run_drill_suite(programs: &Programs, suite: DrillSuite) -> Result<()> {
         DrillSuite::Upgrade { seed, from } => {
             let from = match from {
                 Some(from) => from,
-                None => programs::cache()?.join("last-release/engram"),
+                None => rig::cache()?.join("last-release/engram"),
             };
             let summary = drills::upgrade::run(programs, folder.path(), seed, &from).await;
             report_summary(

@@ -9,9 +9,9 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use programs::transcript::script::{self, Section};
-use programs::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide};
 use proto::etcdserverpb::MemberListRequest;
+use rig::transcript::script::{self, Section};
+use rig::transcript::{Comparable, Transcript, TranscriptOutcome, TranscriptSide};
 use services::etcdserverpb::cluster_client::ClusterClient;
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;

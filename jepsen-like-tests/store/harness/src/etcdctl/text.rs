@@ -3,7 +3,7 @@
 //!
 //! Must not know: how etcdctl was run.
 
-use programs::transcript::script::ScriptLine;
+use rig::transcript::script::ScriptLine;
 
 /// The IDs and URLs that are specific to one member.
 pub(super) struct MemberSpecifics {

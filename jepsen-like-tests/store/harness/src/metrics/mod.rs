@@ -49,7 +49,7 @@ pub async fn run(
 ) -> Result<MetricsOutcome> {
     let program = match prometheus {
         Some(program) => program,
-        None => programs::cache()?.join("prometheus/usr/bin/prometheus"),
+        None => rig::cache()?.join("prometheus/usr/bin/prometheus"),
     };
     if !program.is_file() {
         bail!("{} is missing: run `build/fetch.sh prometheus`", program.display());

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use programs::{Process, free_ports};
+use rig::{Process, free_ports};
 use serde_json::Value;
 
 use crate::http_client;

@@ -66,7 +66,7 @@ impl Disk {
 
     /// Returns a command that runs `program` in the disk's namespace, and dies with this thread.
     pub(crate) fn command(&self, program: &Path) -> Command {
-        let mut command = programs::with_this_thread(Path::new("nsenter"));
+        let mut command = rig::with_this_thread(Path::new("nsenter"));
         command.arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()));
         command.args(["--wd=.", "--"]).arg(program);
         command

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use programs::Process;
 use proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest, StatusRequest, StatusResponse};
+use rig::Process;
 use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
@@ -23,7 +23,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use self::machine::Machine;
 
-pub use programs::{Programs, free_ports};
+pub use rig::{Programs, free_ports};
 
 /// How long a server may take to become ready.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
@@ -202,7 +202,7 @@ impl Member {
     /// Returns the last lines of the member's log.
     #[must_use]
     pub fn tail(&self) -> String {
-        programs::tail(&self.log)
+        rig::tail(&self.log)
     }
 }
 

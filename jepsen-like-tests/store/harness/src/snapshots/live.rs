@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use programs::{Process, with_this_thread};
 use proto::etcdserverpb as pb;
+use rig::{Process, with_this_thread};
 use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
 use tonic::transport::Channel;
