@@ -1,8 +1,7 @@
 //! Generates the message types from the `.proto` files in `proto/`, without protoc.
 //!
 //! There are two passes: first etcd's published packages, then Engram's own. Engram's messages
-//! refer to the types of the first pass and to the hand-written types in `spliced`, so a forwarded
-//! response is not decoded and encoded again. The services crate generates the services.
+//! refer to the types of the first pass. The services crate generates the services.
 
 use std::error::Error;
 
@@ -26,11 +25,7 @@ const ETCD: &[&str] = &[
     "etcd/watch.proto",
 ];
 
-const ENGRAM: &[&str] =
-    &["engram/admin.proto", "engram/archive.proto", "engram/log.proto", "engram/peer.proto"];
-
-/// The response messages that carry already encoded key-values.
-const SPLICED: &[&str] = &["DeleteRangeResponse", "PutResponse", "TxnResponse"];
+const ENGRAM: &[&str] = &["engram/admin.proto", "engram/archive.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={ROOT}");
@@ -40,9 +35,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     engram.extern_path(".etcdserverpb", "crate::etcdserverpb");
     engram.extern_path(".mvccpb", "crate::mvccpb");
     engram.extern_path(".authpb", "crate::authpb");
-    for name in SPLICED {
-        engram.extern_path(format!(".etcdserverpb.{name}"), format!("crate::spliced::{name}"));
-    }
     engram.compile_fds(protox::compile(ENGRAM, [ROOT])?)?;
     Ok(())
 }

@@ -21,7 +21,6 @@ const SERVICES: &[&str] = &[
     "etcd/maintenance.proto",
     "etcd/watch.proto",
     "engram/admin.proto",
-    "engram/peer.proto",
 ];
 
 /// Every protobuf package, with the Rust module that contains its messages.
@@ -32,8 +31,6 @@ const PACKAGES: &[(&str, &str)] = &[
     (".v3lockpb", "::proto::v3lockpb"),
     (".v3electionpb", "::proto::v3electionpb"),
     (".engram.admin", "::proto::admin"),
-    (".engram.log", "::proto::log"),
-    (".engram.peer", "::proto::peer"),
 ];
 
 /// The path of the codec that encodes and decodes the messages.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use proto::archive::Position;
-use proto::log::Batch;
+use raft_proto::log::Batch;
 use store::engine::Engines;
 use store::{AppliedBatch, Revision};
 

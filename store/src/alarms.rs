@@ -4,8 +4,8 @@
 
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{AlarmType, RequestOp, TxnRequest};
-use proto::log::command;
 use proto::status::EtcdError;
+use raft_proto::log::command;
 
 use crate::root::Root;
 

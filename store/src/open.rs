@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message;
 use proto::authpb::{Role, User};
-use proto::log::MemberAttributes;
+use raft_proto::log::MemberAttributes;
 use serde::de::DeserializeOwned;
 
 use crate::controls::Controls;

@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use proto::archive::Position;
 use proto::etcdserverpb::AlarmMember;
-use proto::log::MemberAttributes;
+use raft_proto::log::MemberAttributes;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
 use crate::auth::AuthState;

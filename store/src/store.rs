@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use proto::log::Batch;
+use raft_proto::log::Batch;
 
 use crate::apply::{EntryApplier, EntryEffects};
 use crate::compaction::{PhysicalCompaction, ROWS_VISITED_PER_ROW_REMOVED};

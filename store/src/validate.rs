@@ -253,13 +253,14 @@ mod tests {
         assert_eq!(check_txn(&nested(TXN_DEPTH_MAX), 128), Ok(()));
         assert_eq!(check_txn(&nested(TXN_DEPTH_MAX + 1), 128), Err(EtcdError::TooManyOps));
         let deep = nested(TXN_DEPTH_MAX);
-        let command = proto::log::Command {
+        let command = raft_proto::log::Command {
             header: None,
-            request: Some(proto::log::command::Request::Txn(deep)),
+            request: Some(raft_proto::log::command::Request::Txn(deep)),
         };
-        let batch = proto::log::Batch { state_machine_version: 1, commands: vec![command] };
+        let batch = raft_proto::log::Batch { state_machine_version: 1, commands: vec![command] };
         let bytes = prost::Message::encode_to_vec(&batch);
-        let read: proto::log::Batch = prost::Message::decode(&bytes[..]).expect("not too deep");
+        let read: raft_proto::log::Batch =
+            prost::Message::decode(&bytes[..]).expect("not too deep");
         assert_eq!(read, batch);
     }
 

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 use store::engine::{EngineHooks, HookedEngine, Memory, Space};
 use store::{CompactProgress, EventLimits, ReadError, Reader, Revision};
 use support::session::Session;

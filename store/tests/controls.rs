@@ -13,11 +13,11 @@ use proto::admin::follow_state::Phase;
 use proto::admin::limit_change_request::Change;
 use proto::admin::{Client, ClientLimit, FollowState, LimitChangeRequest, PrefixQuota, Repair};
 use proto::etcdserverpb::{self as pb, request_op};
-use proto::log::command::Request;
-use proto::log::mirror::Part;
-use proto::log::{KeptRows, Mirror, MirroredEvents, SourceRow};
 use proto::mvccpb::{Event, KeyValue};
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
+use raft_proto::log::mirror::Part;
+use raft_proto::log::{KeptRows, Mirror, MirroredEvents, SourceRow};
 use store::engine::{Direction, Memory, Space, WriteBatch};
 use support::session::Session;
 

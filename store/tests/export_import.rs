@@ -12,7 +12,7 @@ use proto::authpb::{Role, User};
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
 };
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 use store::engine::Memory;
 use store::{
     CompactProgress, ExportedHead, Import, ImportedHead, LogId, Revision, StorageError, Store,

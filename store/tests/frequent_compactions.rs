@@ -11,11 +11,11 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use proto::log::command::Request;
-use proto::log::{Mirror, MirroredEvents, mirror::Part};
 use proto::mvccpb::{Event, KeyValue};
 use proto::spliced::RangeResponse;
 use proto::spliced::response_op::Response;
+use raft_proto::log::command::Request;
+use raft_proto::log::{Mirror, MirroredEvents, mirror::Part};
 use store::engine::{
     Checkpoint, Direction, Engine, EngineSnapshot, Memory, Space, Visitor, WriteBatch,
 };

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, PutRequest, RangeRequest};
-use proto::log::command::Request;
-use proto::log::{Batch, MemberAttributes, StateMachineVersion};
+use raft_proto::log::command::Request;
+use raft_proto::log::{Batch, MemberAttributes, StateMachineVersion};
 use store::engine::{Engine, Engines, Faults, Memory, MemoryEngines, Space, WriteBatch};
 use store::{
     CompactProgress, LogId, MemberId, ReadError, Response, ResponseMode, Revision, StorageError,
@@ -107,7 +107,7 @@ fn entry_has_no_visible_effect_if_its_engine_write_fails() {
     let mut store = open(Arc::new(memory.clone()));
     let batch = |request| Batch {
         state_machine_version: 1,
-        commands: vec![proto::log::Command { header: None, request: Some(request) }],
+        commands: vec![raft_proto::log::Command { header: None, request: Some(request) }],
     };
     let at = |index| LogId { term: 1, index };
     store.apply(at(1), &batch(put("a", "1")), ResponseMode::Skip).expect("memory works");

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest,
 };
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 use store::engine::{Engine, EngineHooks, HookedEngine, Memory, Operation, Space, WriteBatch};
 use store::{CompactProgress, Reader, Revision, Store, StoreOptions};
 use support::session::Session;

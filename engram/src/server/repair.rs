@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use prost::Message as _;
-use proto::peer::RepairContacts;
 use raft::log::{LogFiles, RealLogFiles};
+use raft_proto::peer::RepairContacts;
 use server::config::ServerConfig;
 use server::{RECENT_REPAIR, RepairDisk, RepairProgress, SelfRepair};
 use sha2::{Digest as _, Sha256};

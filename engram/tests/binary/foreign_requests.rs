@@ -1,9 +1,9 @@
 //! Tests requests with a foreign `Origin` or `Host` header. `jepsen-like-tests/store/console` sends them
 //! from a browser.
 
+use peer_service::peer_client::PeerClient;
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
-use services::peer::peer_client::PeerClient;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tonic::transport::Channel;
@@ -118,7 +118,7 @@ async fn peer_port_rejects_requests_from_web_pages() {
     let _member = engram_server(flags(folder.path(), "http", port, ""), port).await;
     let channel = Channel::from_shared(format!("http://127.0.0.1:{}", port + 1)).expect("a URL");
     let mut peer = PeerClient::new(channel.connect_lazy());
-    let hello = proto::peer::HelloRequest::default;
+    let hello = raft_proto::peer::HelloRequest::default;
     peer.hello(hello()).await.expect("a peer is served");
     let rejected = peer.hello(from_a_page(hello())).await.expect_err("a page is not");
     assert_eq!(rejected.code(), Code::PermissionDenied, "{rejected}");

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use checkers::history::{ClientAction, Operation, ReadValue, SwapOutcome};
 use parking_lot::Mutex;
 use proto::etcdserverpb::RangeRequest;
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 
 use crate::canary::Canary;
 use crate::clock;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use parking_lot::Mutex;
-use proto::peer::RepairContacts;
 use raft::log::{MemoryLogFiles, RecordKind, SyncTime, inspect_files, voted_term};
+use raft_proto::peer::RepairContacts;
 use store::LogId;
 use store::engine::MemoryEngines;
 

@@ -17,10 +17,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
-use proto::peer;
-use proto::peer::ask_leader_request::Request as LeaderRequest;
-use proto::peer::ask_leader_response::Response as LeaderResponse;
 use raft::{Lane, PeerAddress, PeerError, PeerHandler, Transport};
+use raft_proto::peer;
+use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
+use raft_proto::peer::ask_leader_response::Response as LeaderResponse;
 use tokio::sync::Notify;
 
 use self::wire::Link;
@@ -311,10 +311,10 @@ impl SharedNetwork {
 }
 
 /// Changes the value of the entry's first command if that is a put, and returns whether it did.
-fn alter(entry: &mut proto::log::Entry) -> bool {
-    if let Some(proto::log::entry::Payload::Batch(batch)) = &mut entry.payload
-        && let Ok(mut decoded) = proto::log::Batch::decode(batch.clone())
-        && let Some(proto::log::command::Request::Put(put)) =
+fn alter(entry: &mut raft_proto::log::Entry) -> bool {
+    if let Some(raft_proto::log::entry::Payload::Batch(batch)) = &mut entry.payload
+        && let Ok(mut decoded) = raft_proto::log::Batch::decode(batch.clone())
+        && let Some(raft_proto::log::command::Request::Put(put)) =
             decoded.commands.first_mut().and_then(|command| command.request.as_mut())
     {
         put.value = bytes::Bytes::from_static(b"altered");

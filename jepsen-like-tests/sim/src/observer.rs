@@ -19,8 +19,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
-use proto::peer::VoteResponse;
 use raft::Publisher;
+use raft_proto::peer::VoteResponse;
 use server::Member;
 use store::{AppliedBatch, Reader, Revision, RevisionEvents};
 use tokio::sync::watch as channel;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 use tokio::time::Instant;
 
 use crate::clock;

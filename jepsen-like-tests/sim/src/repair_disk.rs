@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use proto::peer::RepairContacts;
 use raft::log::LogFiles;
+use raft_proto::peer::RepairContacts;
 use server::RepairDisk;
 
 use crate::durability::{Disks, DurableDisk};

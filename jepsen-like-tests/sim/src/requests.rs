@@ -13,9 +13,9 @@ use proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseRevokeRequest,
     PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
-use proto::log::command::Request;
 use proto::mvccpb::KeyValue;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 use tonic::{Code, Response, Status};
 
 use crate::cluster::SimProcess;

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use proto::log::command::Request;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 use tokio::time::Instant;
 
 use crate::cluster::SimCluster;

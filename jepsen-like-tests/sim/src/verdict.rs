@@ -10,7 +10,7 @@ use std::time::Duration;
 use checkers::history::{ClientAction, Operation, StoreChange};
 use checkers::linear::{self, LinearizabilityError};
 use checkers::revision;
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 use store::Revision;
 use tokio::time::Instant;
 

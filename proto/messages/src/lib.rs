@@ -1,15 +1,13 @@
-//! The protobuf messages for the network, the Raft log and the disk, and etcd's error table.
+//! The protobuf messages that clients and backups use, and etcd's error table.
 //!
 //! Contents:
 //! - etcd 3.7's published packages ([`etcdserverpb`], [`mvccpb`], [`authpb`], [`v3lockpb`],
 //!   [`v3electionpb`], [`membershippb`]), generated from Engram's own `.proto` files;
 //! - [`spliced`]: wire-identical forms of frequent responses, with pre-encoded key-values;
-//! - [`log`] and [`peer`]: the entries of the Raft log, and the messages between members;
 //! - [`admin`]: load, limits and repairs; [`archive`]: the records of backups;
 //! - [`status`]: etcd's error table; [`metadata`]: the names of gRPC metadata.
 //!
-//! Invariants: field numbers and error messages are etcd's and never change; the log's messages are
-//! extended only together with the state-machine version (see `engram/log.proto`). Every `bytes`
+//! Invariants: field numbers and error messages are etcd's and never change. Every `bytes`
 //! field is a [`bytes::Bytes`] that shares the buffer it was decoded from. Copy such a field before
 //! storing it in a long-lived map, or a small key keeps a large buffer alive.
 //!
@@ -77,21 +75,6 @@ pub mod v3electionpb {
 #[allow(missing_docs, clippy::all)]
 pub mod membershippb {
     include!(concat!(env!("OUT_DIR"), "/membershippb.rs"));
-}
-
-/// The entries and commands of the Raft log.
-///
-/// # Durability
-/// These messages are persisted and replicated, so golden tests pin their encoding.
-#[allow(missing_docs, clippy::all)]
-pub mod log {
-    include!(concat!(env!("OUT_DIR"), "/engram.log.rs"));
-}
-
-/// The messages that members exchange.
-#[allow(missing_docs, clippy::all)]
-pub mod peer {
-    include!(concat!(env!("OUT_DIR"), "/engram.peer.rs"));
 }
 
 /// The messages of Engram's own service for operators.

@@ -48,12 +48,6 @@ pub mod v3electionpb {
     package!("v3electionpb.rs");
 }
 
-/// The service that members offer to each other.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
-pub mod peer {
-    package!("engram.peer.rs");
-}
-
 /// Engram's own service for operators.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub mod admin {

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use proto::peer;
+use raft_proto::peer;
 use store::{Digest, LogId, MemberId};
 
 use crate::limits;

@@ -181,7 +181,7 @@ impl Applier {
     fn apply_batch(
         &mut self,
         log_id: LogId,
-        batch: &proto::log::Batch,
+        batch: &raft_proto::log::Batch,
     ) -> Result<(), StorageError> {
         let claims = self.waiters.claim(batch);
         let response_mode =
@@ -263,9 +263,11 @@ impl Applier {
     }
 }
 
-fn as_compaction(command: &proto::log::Command) -> Option<&proto::etcdserverpb::CompactionRequest> {
+fn as_compaction(
+    command: &raft_proto::log::Command,
+) -> Option<&proto::etcdserverpb::CompactionRequest> {
     match &command.request {
-        Some(proto::log::command::Request::Compaction(compaction)) => Some(compaction),
+        Some(raft_proto::log::command::Request::Compaction(compaction)) => Some(compaction),
         _ => None,
     }
 }
@@ -273,7 +275,7 @@ fn as_compaction(command: &proto::log::Command) -> Option<&proto::etcdserverpb::
 #[cfg(test)]
 mod tests {
     use proto::etcdserverpb::{CompactionRequest, PutRequest};
-    use proto::log::{Batch, Command, command::Request};
+    use raft_proto::log::{Batch, Command, command::Request};
 
     use super::*;
 

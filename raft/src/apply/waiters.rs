@@ -17,7 +17,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use proto::log::Batch;
+use raft_proto::log::Batch;
 use store::{LogId, Outcome};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -214,7 +214,7 @@ impl BatchWaiters {
 
 #[cfg(test)]
 mod tests {
-    use proto::log::{Command, CommandHeader};
+    use raft_proto::log::{Command, CommandHeader};
 
     use super::*;
 

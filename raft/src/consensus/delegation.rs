@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use prost::Message as _;
 use proto::etcdserverpb::{CompactionResponse, LeaseGrantResponse, LeaseRevokeResponse};
-use proto::log::{Command, command::Request};
-use proto::peer::outcome::Result as WireResult;
-use proto::peer::{self, propose_response, refusal::Reason};
 use proto::status::EtcdError;
+use raft_proto::log::{Command, command::Request};
+use raft_proto::peer::outcome::Result as WireResult;
+use raft_proto::peer::{self, propose_response, refusal::Reason};
 use store::{ApplyError, LeaseId, Outcome, Response, Revision};
 use tokio::time::{Instant, timeout_at};
 

@@ -14,7 +14,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::peer;
+use raft_proto::peer;
 use store::MemberId;
 use tokio::time::Instant;
 

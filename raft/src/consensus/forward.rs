@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::log::Command;
-use proto::peer::{ProposeRequest, ProposeResponse};
+use raft_proto::log::Command;
+use raft_proto::peer::{ProposeRequest, ProposeResponse};
 use store::MemberId;
 use tokio::sync::{Notify, oneshot};
 
@@ -137,7 +137,7 @@ fn no_response() -> PeerError {
 mod tests {
     use futures::FutureExt as _;
     use proto::etcdserverpb::PutRequest;
-    use proto::log::command::Request;
+    use raft_proto::log::command::Request;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //! Must not know: the contents of a report.
 
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer::{HelloRequest, HelloResponse, Inquiry, KnownIdentity};
+use raft_proto::peer::{HelloRequest, HelloResponse, Inquiry, KnownIdentity};
 use store::MemberId;
 
 use super::Consensus;

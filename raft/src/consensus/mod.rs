@@ -23,8 +23,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use proto::log::Command;
-use proto::peer;
+use raft_proto::log::Command;
+use raft_proto::peer;
 use store::engine::Engines;
 use store::{LogId, MemberId, Outcome, Reader};
 use tokio::sync::watch;

@@ -15,7 +15,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::Fatal;
 use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
-use proto::peer;
+use raft_proto::peer;
 use store::MemberId;
 use tokio::time::Instant;
 
@@ -238,7 +238,7 @@ impl Handler {
         }
         let deadline = Instant::now() + self.core.config.timing.request_timeout();
         let leadership = self.core.leadership();
-        let enqueue = |command: proto::log::Command| {
+        let enqueue = |command: raft_proto::log::Command| {
             if !leadership.is_leader || leadership.term != term {
                 return Err(ProposeError::NoLeader);
             }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::{LinearizerOption, ReadPolicy};
 use parking_lot::Mutex;
-use proto::peer;
+use raft_proto::peer;
 use store::LogId;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};

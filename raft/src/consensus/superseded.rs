@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer::{HelloRequest, HelloResponse, PeerHeader};
+use raft_proto::peer::{HelloRequest, HelloResponse, PeerHeader};
 use store::MemberId;
 
 use super::membership::removal;

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use proto::peer::{HelloResponse, PeerHeader};
+use raft_proto::peer::{HelloResponse, PeerHeader};
 use store::MemberId;
 
 use super::{DataMark, IDENTITY_FILE, Identity};

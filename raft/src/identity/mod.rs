@@ -36,8 +36,8 @@ impl std::fmt::Display for ClusterId {
 pub struct DataMark(pub [u8; 16]);
 
 impl DataMark {
-    pub(crate) fn of_member(self, member: MemberId) -> proto::peer::KnownIdentity {
-        proto::peer::KnownIdentity { member_id: member.0, identity: self.0.to_vec().into() }
+    pub(crate) fn of_member(self, member: MemberId) -> raft_proto::peer::KnownIdentity {
+        raft_proto::peer::KnownIdentity { member_id: member.0, identity: self.0.to_vec().into() }
     }
 }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proto::peer;
+use raft_proto::peer;
 use store::MemberId;
 use tokio::time::Instant;
 

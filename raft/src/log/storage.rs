@@ -195,7 +195,7 @@ impl LogEntry for Entry {
     }
 
     fn decode(bytes: Bytes) -> Option<Self> {
-        proto::log::Entry::decode(bytes).ok().and_then(entry_from_message)
+        raft_proto::log::Entry::decode(bytes).ok().and_then(entry_from_message)
     }
 }
 

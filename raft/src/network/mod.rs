@@ -26,7 +26,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use proto::peer;
+use raft_proto::peer;
 use store::MemberId;
 
 use crate::apply::digest::Digests;

@@ -15,7 +15,7 @@ use openraft::errors::RPCError;
 use openraft::network::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, AppendResult};
 use parking_lot::Mutex;
-use proto::peer;
+use raft_proto::peer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{LaneClient, rpc_error};

@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::peer::{HelloRequest, SnapshotResponse};
+use raft_proto::peer::{HelloRequest, SnapshotResponse};
 
 use super::LaneClient;
 use crate::errors::PeerError;

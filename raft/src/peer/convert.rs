@@ -1,4 +1,4 @@
-//! Converts between openraft's requests and responses and the messages of `proto::peer`.
+//! Converts between openraft's requests and responses and the messages of `raft_proto::peer`.
 //!
 //! Invariant: messages from peers are validated here. A missing required field is an error, never a
 //! default, and terms and indexes must be small enough that later values cannot overflow.
@@ -9,7 +9,7 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use proto::{log, peer};
+use raft_proto::{log, peer};
 
 use crate::errors::PeerError;
 use crate::limits;

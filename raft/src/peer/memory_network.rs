@@ -12,7 +12,7 @@ use futures::StreamExt as _;
 use futures::future::FutureExt as _;
 use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
-use proto::peer;
+use raft_proto::peer;
 use store::MemberId;
 use tokio::sync::watch;
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use proto::peer;
+use raft_proto::peer;
 use store::MemberId;
 
 use crate::errors::PeerError;

@@ -19,7 +19,7 @@ use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::log::{Batch, Command, command};
+use raft_proto::log::{Batch, Command, command};
 use store::Reader;
 use tokio::sync::Notify;
 

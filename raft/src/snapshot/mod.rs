@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use proto::peer::{self, snapshot_chunk::Part};
+use raft_proto::peer::{self, snapshot_chunk::Part};
 use store::engine::{CheckpointFile, CheckpointSink, Engines};
 
 use crate::errors::PeerError;

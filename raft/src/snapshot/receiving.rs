@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
-use proto::peer;
+use raft_proto::peer;
 use store::engine::{CheckpointFile, CheckpointSink, Engines};
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proto::peer::SpaceBudget;
+use raft_proto::peer::SpaceBudget;
 use tokio::time::Instant;
 
 use crate::apply::ApplyCounters;

@@ -2,7 +2,7 @@
 //!
 //! Must not know: how space is measured, or how members exchange their measurements.
 
-use proto::peer::SpaceBudget;
+use raft_proto::peer::SpaceBudget;
 
 /// The budget that a member needs to count as having space. It exceeds the default limit on a
 /// request, so that no write is rejected while the cluster appears to have space.

@@ -12,7 +12,7 @@ use std::io;
 use futures::future::join_all;
 use openraft::RaftLogReader as _;
 use openraft::storage::RaftLogStorage as _;
-use proto::peer::{HelloRequest, PeerHeader};
+use raft_proto::peer::{HelloRequest, PeerHeader};
 use store::MemberId;
 
 use crate::apply::machine::applied_state;

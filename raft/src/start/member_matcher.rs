@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
-use proto::peer::{HelloResponse, PeerMember};
+use raft_proto::peer::{HelloResponse, PeerMember};
 use store::MemberId;
 
 use crate::config::{InitialMember, MemberConfig};

@@ -17,7 +17,7 @@ use std::sync::{Arc, OnceLock};
 use futures::future::{FutureExt as _, join_all};
 use openraft::SnapshotPolicy;
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer;
+use raft_proto::peer;
 use store::{MemberId, Reader, Store, StoreOptions};
 use tokio::sync::watch;
 

@@ -5,7 +5,7 @@
 use std::io;
 use std::sync::Arc;
 
-use proto::peer::RepairContacts;
+use raft_proto::peer::RepairContacts;
 use store::MemberId;
 
 use super::new_mark;

@@ -2,7 +2,7 @@
 //!
 //! Invariants: one leader per term (`leader_id_std`), as etcd's clients read `raft_term`; a batch
 //! is encoded once, where it is proposed, and the same bytes are stored, sent and digested; what
-//! crosses nodes or outlives a release is a message of `proto::log`, never serde.
+//! crosses nodes or outlives a release is a message of `raft_proto::log`, never serde.
 //! Must not know: files, sockets, the store.
 
 mod cause;
@@ -19,7 +19,7 @@ use openraft::vote::{RaftLeaderId as _, RaftVote as _};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::log;
+use raft_proto::log;
 
 pub use cause::CoreErrorCause;
 use membership::{decode_membership, encode_membership};

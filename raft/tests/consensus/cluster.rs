@@ -16,7 +16,7 @@ use engram_raft::{
 };
 use parking_lot::Mutex;
 use proto::etcdserverpb::{PutRequest, RangeRequest};
-use proto::log::{Command, command};
+use raft_proto::log::{Command, command};
 use store::engine::MemoryEngines;
 use store::{AppliedBatch, MemberId, Outcome, Reader, Response, Revision};
 use tokio::time::Instant;

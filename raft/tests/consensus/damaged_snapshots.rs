@@ -6,8 +6,8 @@ use std::time::Duration;
 use engram_raft::DiskBudget;
 use engram_raft::PeerError;
 use futures::{StreamExt as _, stream};
-use proto::log::{Command, StateMachineVersion, command};
-use proto::peer::snapshot_chunk::Part;
+use raft_proto::log::{Command, StateMachineVersion, command};
+use raft_proto::peer::snapshot_chunk::Part;
 use store::engine::{Direction, Engine as _, Space, WriteBatch};
 
 use crate::cluster::{TestCluster, eventually, get, sleep_virtual};

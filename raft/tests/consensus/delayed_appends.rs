@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::maybe_done;
 use futures::{FutureExt as _, StreamExt as _, stream};
-use proto::peer::{self, snapshot_chunk::Part};
+use raft_proto::peer::{self, snapshot_chunk::Part};
 
 use crate::cluster::{TestCluster, eventually, get, sleep_virtual};
 use crate::snapshots::{start_with_short_log, write_until_purged};

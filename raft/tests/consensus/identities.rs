@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::cluster::{TestCluster, sleep_virtual};
 use engram_raft::log::MemoryLogFiles;
 use engram_raft::{MemberChange, PeerError, StartError};
-use proto::peer::{HelloRequest, PeerHeader, ReadIndexRequest};
+use raft_proto::peer::{HelloRequest, PeerHeader, ReadIndexRequest};
 use store::engine::MemoryEngines;
 
 pub(crate) fn wipe(cluster: &mut TestCluster, number: usize) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use engram_raft::log::MemoryLogFiles;
 use engram_raft::{MemberChange, StartError};
 use futures::FutureExt as _;
-use proto::peer::{HelloRequest, PeerHeader};
+use raft_proto::peer::{HelloRequest, PeerHeader};
 use store::engine::MemoryEngines;
 use store::limits::IDENTITY_VERSION;
 

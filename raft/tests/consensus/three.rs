@@ -49,7 +49,7 @@ async fn put_through_a_follower_returns_the_requested_prev_kv() {
     let follower = cluster.follower().await;
     cluster.put(follower, "key", "before").await.expect("accepted");
     let mut command = put("key", "after");
-    if let Some(proto::log::command::Request::Put(put)) = &mut command.request {
+    if let Some(raft_proto::log::command::Request::Put(put)) = &mut command.request {
         put.prev_kv = true;
     }
     let outcome = cluster.consensus(follower).propose(command).await.expect("accepted");

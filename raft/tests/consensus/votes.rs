@@ -8,7 +8,7 @@ use bytes::Bytes;
 use engram_raft::StartError;
 use engram_raft::log::{Log, LogEntry, LogFiles, LogLimits, LogOwner, LogStart, MemoryLogFiles};
 use prost::Message as _;
-use proto::peer;
+use raft_proto::peer;
 use store::engine::MemoryEngines;
 
 use crate::cluster::{TestCluster, sleep_virtual};
@@ -43,7 +43,7 @@ impl LogEntry for RawEntry {
     }
 
     fn decode(message: Bytes) -> Option<Self> {
-        let entry = proto::log::Entry::decode(message.clone()).ok()?;
+        let entry = raft_proto::log::Entry::decode(message.clone()).ok()?;
         Some(RawEntry { term: entry.term, index: entry.index, message })
     }
 }

@@ -17,7 +17,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use prost::Message as _;
-use proto::peer::{self, snapshot_chunk::Part};
+use raft_proto::peer::{self, snapshot_chunk::Part};
 use store::MemberId;
 
 use crate::held_streams::{ResponseGate, buffered};
@@ -37,7 +37,7 @@ pub(crate) struct TransferRecord {
 #[derive(Clone, Default)]
 pub(crate) struct Recording {
     /// The entries that were sent to any member, by index.
-    pub(crate) entries: BTreeMap<u64, proto::log::Entry>,
+    pub(crate) entries: BTreeMap<u64, raft_proto::log::Entry>,
     /// The chunks of the snapshot that was held back, if any.
     pub(crate) snapshot: Vec<peer::SnapshotChunk>,
 }

@@ -14,9 +14,9 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{BoxStream, Stream, StreamExt as _};
 use parking_lot::Mutex;
-use proto::peer;
+use peer_service::peer_client::PeerClient;
 use raft::{Lane, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, PeerUrl, Transport};
-use services::peer::peer_client::PeerClient;
+use raft_proto::peer;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 

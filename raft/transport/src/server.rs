@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, BoxStream, Stream, StreamExt as _};
-use proto::peer;
+use peer_service::peer_server::{Peer, PeerServer};
 use raft::PeerHandler;
+use raft_proto::peer;
 use services::gathered::GatheredWrites;
-use services::peer::peer_server::{Peer, PeerServer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tonic::service::interceptor::InterceptedService;

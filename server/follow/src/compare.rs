@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 
 use prost::Message as _;
 use proto::etcdserverpb as pb;
-use proto::log::command::Request;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 use store::{EventKind, EventLimits, Revision};
 
 use crate::error::{FollowError, Result, reject, tolerate};

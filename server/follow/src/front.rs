@@ -10,9 +10,9 @@ use prost::Message;
 use proto::admin::FollowState;
 use proto::admin::follow_state::Phase;
 use proto::etcdserverpb as pb;
-use proto::log::command::Request;
 use proto::spliced;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 use store::{LeaseId, Response, Revision};
 use tokio::time::{sleep, timeout};
 

@@ -7,9 +7,9 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use proto::admin::FollowState;
 use proto::archive::Lease;
 use proto::etcdserverpb as pb;
-use proto::log::MirroredLeases;
-use proto::log::mirror::Part;
 use proto::status::EtcdError;
+use raft_proto::log::MirroredLeases;
+use raft_proto::log::mirror::Part;
 use store::LeaseId;
 use tokio::time::Instant;
 

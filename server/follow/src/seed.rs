@@ -7,9 +7,9 @@ use futures::TryStreamExt as _;
 use prost::Message as _;
 use proto::admin::FollowState;
 use proto::admin::follow_state::Phase;
-use proto::log::mirror::Part;
-use proto::log::{KeptRows, MirroredUsers, SourceRow};
 use proto::status::EtcdError;
+use raft_proto::log::mirror::Part;
+use raft_proto::log::{KeptRows, MirroredUsers, SourceRow};
 
 use crate::error::{FollowError, Result};
 use crate::follower::{Follower, is_same_period};

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::TryStreamExt as _;
 use futures::stream::BoxStream;
 use prost::Message as _;
-use proto::log::{MirroredUsers, SourceRow};
 use proto::mvccpb::KeyValue;
 use proto::mvccpb::event::EventType;
+use raft_proto::log::{MirroredUsers, SourceRow};
 use store::{Reader, RowRevision};
 
 use crate::error::{FollowError, Result};

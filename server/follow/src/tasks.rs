@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use proto::admin::follow_state::Phase;
 use proto::admin::{FollowReport, FollowState};
-use proto::log::mirror::Part;
 use proto::status::EtcdError;
+use raft_proto::log::mirror::Part;
 use store::LeaseId;
 use tokio::time::{Instant, sleep, timeout};
 

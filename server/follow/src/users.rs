@@ -10,10 +10,10 @@ use proto::admin::FollowState;
 use proto::archive::AuthStatus;
 use proto::authpb::Permission;
 use proto::etcdserverpb as pb;
-use proto::log::MirroredUsers;
-use proto::log::command::Request;
-use proto::log::mirror::Part;
 use proto::status::EtcdError;
+use raft_proto::log::MirroredUsers;
+use raft_proto::log::command::Request;
+use raft_proto::log::mirror::Part;
 use store::auth::{AuthState, ROOT};
 use tonic::Code;
 

@@ -4,9 +4,9 @@ use std::sync::{Arc, Weak};
 
 use follow::{FollowError, Follower, FollowerSettings, LocalMember, SourceDialer};
 use prost::Message;
-use proto::log::command::Request;
-use proto::log::{Mirror, mirror};
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
+use raft_proto::log::{Mirror, mirror};
 use store::{HashKv, Reader, Revision};
 use tokio::sync::watch as channel;
 

@@ -94,7 +94,7 @@ impl ReadSize {
 #[cfg(test)]
 mod tests {
     use proto::etcdserverpb::{PutRequest, RequestOp};
-    use proto::log::{Batch, Command, command};
+    use raft_proto::log::{Batch, Command, command};
     use store::engine::Memory;
     use store::{LogId, ResponseMode, Store, StoreOptions};
 

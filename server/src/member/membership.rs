@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
-use proto::log::MemberAttributes;
-use proto::peer::ask_leader_request::Request as LeaderRequest;
-use proto::peer::ask_leader_response::Response as LeaderResponse;
-use proto::peer::refusal::Reason;
-use proto::peer::{AskLeaderResponse, LogId, Refusal};
 use proto::status::EtcdError;
 use raft::{MemberChange, MembershipError, PeerError, TransferError};
+use raft_proto::log::MemberAttributes;
+use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
+use raft_proto::peer::ask_leader_response::Response as LeaderResponse;
+use raft_proto::peer::refusal::Reason;
+use raft_proto::peer::{AskLeaderResponse, LogId, Refusal};
 use store::MemberId;
 
 use super::Member;

@@ -9,8 +9,8 @@ use std::sync::atomic::Ordering;
 use follow::{ForwardOutcome, WriteKind};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
-use proto::log::{Command, CommandHeader, command};
 use proto::status::{Code, EtcdError};
+use raft_proto::log::{Command, CommandHeader, command};
 use store::auth::Call;
 use store::{Response, Revision};
 

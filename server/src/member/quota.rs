@@ -4,7 +4,7 @@
 //! rejected.
 
 use proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op};
-use proto::log::command;
+use raft_proto::log::command;
 
 /// The quota cost of a key in addition to its key and value bytes. *Source*: etcd.
 const KEY_OVERHEAD_BYTES: u64 = 256;

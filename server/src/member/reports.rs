@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use proto::admin::{Finding, MemberOverview};
-use proto::log::{StateMachineVersion, command};
-use proto::peer::{Inquiry, Report};
+use raft_proto::log::{StateMachineVersion, command};
+use raft_proto::peer::{Inquiry, Report};
 use store::limits::CONTROLS_VERSION;
 use tokio::runtime::Handle;
 use usage::UsageTracker;

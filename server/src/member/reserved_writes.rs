@@ -9,8 +9,8 @@
 
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget};
 use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, request_op};
-use proto::log::command;
 use proto::spliced::EncodedKeyValue;
+use raft_proto::log::command;
 use store::{ReadError, Reader, Revision};
 
 /// The bytes by which an update may enlarge a value: enough for a deletion timestamp, a finalizer,

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use proto::log::{MemberAttributes, command};
 use proto::status::EtcdError;
 use raft::{Consensus, ReadIndexError};
+use raft_proto::log::{MemberAttributes, command};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Semaphore, watch as channel};
 

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use proto::etcdserverpb::{AlarmType, CompactionRequest};
-use proto::log::command;
 use proto::status::EtcdError;
 use raft::Corruption;
+use raft_proto::log::command;
 use store::Revision;
 use tokio::sync::watch as channel;
 use tokio::time::MissedTickBehavior;

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::TxnRequest;
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::key_range::first_segments;
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 
 use crate::log_text::escape_for_log;
 use crate::methods::MethodEffect;

@@ -14,10 +14,10 @@ use futures::stream::BoxStream;
 use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::RwLock;
 use prost::Message;
-use proto::peer::{self, PeerHeader};
 use raft::{
     Lane, PeerAddress, PeerError, PeerFuture, PeerHandler, PeerResponseStream, PeerUrl, Transport,
 };
+use raft_proto::peer::{self, PeerHeader};
 
 use super::histogram::{Histogram, PEER_BOUNDS, TENTH_BOUNDS};
 use crate::clock::Stopwatch;

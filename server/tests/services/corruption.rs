@@ -8,8 +8,8 @@ use futures::FutureExt as _;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use proto::etcdserverpb as pb;
-use proto::peer;
 use raft::{MemoryNetwork, PeerFuture, PeerHandler, PeerResponseStream};
+use raft_proto::peer;
 use tonic::Code;
 
 use crate::support::{self, TestMember, eventually};

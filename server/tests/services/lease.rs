@@ -8,8 +8,8 @@ use crate::support::{
     one, one_on,
 };
 use proto::etcdserverpb as pb;
-use proto::log::Command;
-use proto::log::command::Request;
+use raft_proto::log::Command;
+use raft_proto::log::command::Request;
 use tokio_stream::StreamExt as _;
 use tonic::Code;
 

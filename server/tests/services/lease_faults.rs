@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use proto::etcdserverpb as pb;
-use proto::log::command::Request;
-use proto::log::{Command, StateMachineVersion};
+use raft_proto::log::command::Request;
+use raft_proto::log::{Command, StateMachineVersion};
 use store::limits::LEASE_FENCE_VERSION;
 use store::{LeaseId, LeaseInfo};
 use tokio::task::JoinSet;

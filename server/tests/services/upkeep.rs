@@ -5,9 +5,9 @@ use std::sync::Arc;
 use engram_server::Member;
 use proto::admin::repair::State;
 use proto::etcdserverpb as pb;
-use proto::peer::repair_response::Result as Decision;
-use proto::peer::{HelloRequest, Inquiry, RepairContacts, RepairRequest};
 use raft::MemoryNetwork;
+use raft_proto::peer::repair_response::Result as Decision;
+use raft_proto::peer::{HelloRequest, Inquiry, RepairContacts, RepairRequest};
 
 use crate::support::{self, eventually, peer_url};
 

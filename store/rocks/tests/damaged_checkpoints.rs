@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use engram_store_rocks::{RocksEngines, RocksOptions};
 use proto::etcdserverpb::PutRequest;
-use proto::log::{Batch, Command, command};
+use raft_proto::log::{Batch, Command, command};
 use store::engine::{Checkpoint, CheckpointSink, Engines};
 use store::{DiskReserve, LogId, ResponseMode, StorageError, Store, StoreOptions, verify_state};
 use tempfile::TempDir;

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::authpb::{Permission, Role, User, UserAddOptions};
 use proto::etcdserverpb as pb;
-use proto::log::{CommandHeader, command};
 use proto::status::EtcdError;
+use raft_proto::log::{CommandHeader, command};
 
 use super::{CommandFailure, EntryApplier};
 use crate::auth::{AuthCaller, Call, ROOT, permit};

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use prost::Message;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType, CompactionRequest};
-use proto::log::{Downgrade, MemberAttributes};
 use proto::status::EtcdError;
+use raft_proto::log::{Downgrade, MemberAttributes};
 
 use super::{CommandFailure, EntryApplier};
 use crate::counters::OperationCounts;

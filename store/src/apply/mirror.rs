@@ -12,12 +12,12 @@ use proto::admin::FollowState;
 use proto::admin::follow_state::Phase;
 use proto::archive::AuthStatus;
 use proto::etcdserverpb::LeaseRevokeRequest;
-use proto::log::command::Request;
-use proto::log::mirror::Part;
-use proto::log::{Mirror, MirroredLeases, MirroredUsers, SourceRow};
 use proto::mvccpb::event::EventType;
 use proto::mvccpb::{Event, KeyValue};
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
+use raft_proto::log::mirror::Part;
+use raft_proto::log::{Mirror, MirroredLeases, MirroredUsers, SourceRow};
 
 use super::{CommandFailure, EntryApplier};
 use crate::controls::FOLLOW_NAME;

@@ -17,8 +17,8 @@ mod put;
 mod txn;
 
 use bytes::Bytes;
-use proto::log::{Batch, Command, CommandHeader, command};
 use proto::status::EtcdError;
+use raft_proto::log::{Batch, Command, CommandHeader, command};
 
 use crate::digest::DigestChain;
 use crate::engine::{Space, WriteBatch};
@@ -418,7 +418,7 @@ mod tests {
     #[test]
     fn unknown_command_or_newer_state_machine_version_is_a_fatal_error() {
         let root = Root::empty(Arc::new(Memory::new()));
-        let raise = proto::log::StateMachineVersion { version: STATE_MACHINE_VERSION + 1 };
+        let raise = raft_proto::log::StateMachineVersion { version: STATE_MACHINE_VERSION + 1 };
         let raise =
             Command { header: None, request: Some(command::Request::StateMachineVersion(raise)) };
         let unknown = Command { header: None, request: None };

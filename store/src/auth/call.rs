@@ -5,7 +5,7 @@
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
-use proto::log::command;
+use raft_proto::log::command;
 
 use crate::types::LeaseId;
 

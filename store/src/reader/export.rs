@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use proto::archive::Position;
 use proto::etcdserverpb::AlarmMember;
-use proto::log::MemberAttributes;
+use raft_proto::log::MemberAttributes;
 
 use super::pinned::PinnedReader;
 use crate::auth::AuthState;

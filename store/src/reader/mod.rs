@@ -20,9 +20,9 @@ use proto::admin::follow_state::Phase;
 use proto::admin::{ClientLimit, FollowState, PrefixQuota, Repair};
 use proto::archive::Position;
 use proto::etcdserverpb::{AlarmMember, RangeRequest, TxnRequest};
-use proto::log::{MemberAttributes, command};
 use proto::spliced;
 use proto::status::EtcdError;
+use raft_proto::log::{MemberAttributes, command};
 
 use crate::auth::{AuthCaller, AuthState, Call, permit};
 use crate::compaction_hashes::HashKv;

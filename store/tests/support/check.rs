@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use proto::etcdserverpb::RangeRequest;
-use proto::log::command::Request;
-use proto::log::{Batch, Command};
 use proto::spliced::RangeResponse;
+use raft_proto::log::command::Request;
+use raft_proto::log::{Batch, Command};
 use store::engine::Engine;
 use store::{
     CompactProgress, Event, EventKind, EventLimits, LeaseId, LogId, ReadError, ResponseMode,

@@ -12,11 +12,11 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest,
 };
-use proto::log::command::Request;
 use proto::mvccpb::KeyValue;
 use proto::spliced::response_op::Response as OperationResponse;
 use proto::spliced::{self, EncodedKeyValue};
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 use store::{ApplyError, LeaseId, Outcome, Response, Revision};
 
 /// All keys at one revision.

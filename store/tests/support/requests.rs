@@ -9,7 +9,7 @@ use proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseCheckpoint, LeaseCheckpointRequest,
     LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
 };
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 
 /// One step of a randomized test.
 #[derive(Clone, Debug)]

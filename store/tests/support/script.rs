@@ -26,10 +26,10 @@ use std::sync::Arc;
 
 use goldenscript::{ArgumentConsumer, Command, Context};
 use proto::etcdserverpb::{RequestOp, TxnRequest, request_op};
-use proto::log::command::Request;
-use proto::log::{Batch, CommandHeader};
 use proto::spliced::EncodedKeyValue;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
+use raft_proto::log::{Batch, CommandHeader};
 use store::engine::{Engine, Memory};
 use store::{CompactProgress, EventLimits, ReadError, ResponseMode, Revision, validate};
 
@@ -175,7 +175,10 @@ impl Runner {
         let header = Some(self.header.clone());
         let commands: Vec<_> = requests
             .into_iter()
-            .map(|request| proto::log::Command { header: header.clone(), request: Some(request) })
+            .map(|request| raft_proto::log::Command {
+                header: header.clone(),
+                request: Some(request),
+            })
             .collect();
         let batch = Batch { state_machine_version: 1, commands: commands.clone() };
         self.unflushed.push((self.session.next, batch));

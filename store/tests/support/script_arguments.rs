@@ -13,8 +13,8 @@ use proto::etcdserverpb::{
     LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
     RequestOp,
 };
-use proto::log::command::Request;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 use store::validate;
 
 pub fn request(name: &str, args: &mut ArgumentConsumer<'_>) -> Result<Request, Box<dyn Error>> {

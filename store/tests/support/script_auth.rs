@@ -7,7 +7,7 @@ use goldenscript::ArgumentConsumer;
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 use store::Reader;
 
 /// A placeholder password hash (base64 of "hash"). These tests never verify a password.

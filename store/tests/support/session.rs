@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use proto::log::command::Request;
-use proto::log::{Batch, Command};
+use raft_proto::log::command::Request;
+use raft_proto::log::{Batch, Command};
 use store::engine::{Engine, Memory};
 use store::{
     AppliedBatch, CompactProgress, LogId, Outcome, Reader, Response, ResponseMode, Store,

@@ -6,8 +6,8 @@
 
 use prost::Message as _;
 use proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest};
-use proto::log::command::Request;
-use proto::log::{Command, CommandHeader};
+use raft_proto::log::command::Request;
+use raft_proto::log::{Command, CommandHeader};
 
 use crate::error::WalError;
 use crate::record::{WalEntry, entry_kind};

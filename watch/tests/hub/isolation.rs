@@ -7,9 +7,9 @@ use engram_watch::{Hub, Limits};
 use proto::admin::FollowState;
 use proto::admin::follow_state::Phase;
 use proto::etcdserverpb::{WatchCreateRequest, WatchResponse};
-use proto::log::command::Request;
-use proto::log::mirror::Part;
-use proto::log::{Batch, Command, Mirror};
+use raft_proto::log::command::Request;
+use raft_proto::log::mirror::Part;
+use raft_proto::log::{Batch, Command, Mirror};
 use store::engine::Memory;
 use store::{LogId, ResponseMode, Store, StoreOptions};
 

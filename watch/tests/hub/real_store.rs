@@ -8,8 +8,8 @@ use engram_watch::{Hub, Limits};
 use proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, PutRequest, WatchCreateRequest, WatchResponse,
 };
-use proto::log::command::Request;
-use proto::log::{Batch, Command};
+use raft_proto::log::command::Request;
+use raft_proto::log::{Batch, Command};
 use store::engine::Memory;
 use store::{CompactProgress, LogId, ResponseMode, Store, StoreOptions};
 

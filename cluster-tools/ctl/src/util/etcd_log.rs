@@ -9,7 +9,7 @@ use std::path::Path;
 
 use bbolt::etcd::Contents;
 use etcd_wal::{Segment, SegmentName, Survey, TornWrite, WalEntry, WalError, entry_kind};
-use proto::log::Command;
+use raft_proto::log::Command;
 
 use crate::ToolError;
 use crate::catalogue::Id;

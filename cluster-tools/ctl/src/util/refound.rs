@@ -7,9 +7,9 @@
 use std::path::Path;
 
 use bbolt::etcd::HistoryChange;
-use proto::log::{Batch, Command, CommandHeader, command};
 use raft::log::RealLogFiles;
 use raft::{InitialMember, RestorePlan};
+use raft_proto::log::{Batch, Command, CommandHeader, command};
 use store::{Import, ImportedHead, Reader, ResponseMode, Revision, StorageError, Store};
 
 use super::past::{PastRestore, finish_compaction, progress_bar};

@@ -4,7 +4,7 @@
 //! Invariants: the same history produces the same state and digest on every member that is created
 //! from it; a command that etcd rejected is rejected again and changes nothing.
 
-use proto::log::Batch;
+use raft_proto::log::Batch;
 use store::{LogId, ResponseMode, StorageError, Store};
 
 use super::etcd_log::UnappliedEntries;

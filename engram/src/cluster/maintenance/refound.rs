@@ -13,9 +13,9 @@ use apiserver::serve::private_file;
 use cluster_tools::util::{Refounding, reject_unfinished_restore};
 use proto::etcdserverpb::DeleteRangeRequest;
 use proto::key_range::prefix_end;
-use proto::log::command::Request;
 use raft::log::RealLogFiles;
 use raft::{Consensus, ConsensusParts, Identity, InitialMember, MemberConfig};
+use raft_proto::log::command::Request;
 use store::{AppliedBatch, MemberId, Reader, Revision};
 use store_rocks::{RocksEngines, RocksOptions};
 

@@ -19,7 +19,7 @@ use crate::support::{Process, command, engram};
 const STORE_PAGE: &str = include_str!("../../../../docs/compatibility/etcd.md");
 const SERVER_FLAGS: &str = include_str!("../../../../docs/compatibility/flags.md");
 const COMPONENT_FLAGS: &str = include_str!("../../../../docs/reference/component-flags.md");
-const WIRE: &str = include_str!("../../../../proto/messages/tests/golden/wire.txt");
+const WIRE: &str = include_str!("../../../../proto/raft/tests/golden/wire.txt");
 /// The objects that make the API server report the metrics of admission.
 const ADMISSION: &str = include_str!("../../released/admission.txt");
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use proto::log::entry::Payload;
 use raft::log::{FUZZ_OWNER, Log, LogEntry, LogLimits, LogStart, MemoryLogFiles, RecordKind};
+use raft_proto::log::entry::Payload;
 
 const LIMITS: LogLimits =
     LogLimits { segment_bytes: 8 * 1024, cached_bytes_max: 200, unsynced_bytes_max: 1 << 20 };
@@ -96,9 +96,9 @@ struct FuzzEntry {
 }
 
 impl FuzzEntry {
-    fn message(&self) -> proto::log::Entry {
+    fn message(&self) -> raft_proto::log::Entry {
         let payload = Some(Payload::Batch(self.payload.clone().into()));
-        proto::log::Entry { term: 1, index: self.index, payload }
+        raft_proto::log::Entry { term: 1, index: self.index, payload }
     }
 }
 

@@ -17,8 +17,8 @@ use proto::etcdserverpb::{
     LeaseCheckpointRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest,
     RequestOp, TxnRequest,
 };
-use proto::log::command::Request;
-use proto::log::{Batch, Command, CommandHeader};
+use raft_proto::log::command::Request;
+use raft_proto::log::{Batch, Command, CommandHeader};
 use store::engine::Memory;
 use store::{LogId, MemberId, ResponseMode, Revision, Store, StoreOptions, validate};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer;
+use raft_proto::peer;
 use store::MemberId;
 use tokio::time::Instant;
 

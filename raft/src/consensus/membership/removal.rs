@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer::{HelloRequest, HelloResponse, PeerHeader, PeerMember};
+use raft_proto::peer::{HelloRequest, HelloResponse, PeerHeader, PeerMember};
 use store::MemberId;
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;

@@ -4,7 +4,7 @@
 //! not know: which features a version adds.
 
 use openraft::async_runtime::WatchReceiver as _;
-use proto::log::{Command, CommandHeader, StateMachineVersion, command};
+use raft_proto::log::{Command, CommandHeader, StateMachineVersion, command};
 use store::MemberId;
 
 use super::survey::MemberSurvey;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
-use proto::peer::{HelloRequest, HelloResponse};
+use raft_proto::peer::{HelloRequest, HelloResponse};
 use store::MemberId;
 
 use crate::consensus::Core;

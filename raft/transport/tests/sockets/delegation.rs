@@ -1,8 +1,8 @@
 //! Tests the commands that the leader proposes for a follower that has no disk space.
 
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
-use proto::log::{Command, command};
 use raft::{DiskBudget, ProposeError};
+use raft_proto::log::{Command, command};
 
 use crate::members::{eventually, leader, put, started};
 

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use engram_raft_transport::{self as raft_transport, TonicTransport};
 use proto::etcdserverpb::PutRequest;
-use proto::log::{Command, command};
 use raft::log::{LogFiles, LogLimits, MemoryLogFiles};
 use raft::{
     Bootstrap, Consensus, ConsensusParts, InitialMember, MemberConfig, MembershipRules, Publisher,
     Retention, RuntimeChoice, Timing,
 };
+use raft_proto::log::{Command, command};
 use store::engine::MemoryEngines;
 use store::{AppliedBatch, Reader, Revision};
 use tokio::net::TcpListener;

@@ -41,7 +41,7 @@ async fn transport_distinguishes_an_unreachable_peer_from_an_identity_mismatch()
     let hello = |urls: &[String]| {
         let address = raft::PeerAddress { member_id: MemberId(0), peer_urls: urls.to_vec() };
         let peer = transport.peer(&address, raft::Lane::Requests);
-        async move { peer.hello(proto::peer::HelloRequest { header: None, inquiry: None }).await }
+        async move { peer.hello(raft_proto::peer::HelloRequest { header: None, inquiry: None }).await }
     };
     let response = hello(&cluster[0].peer_urls).await.expect("the member responds");
     assert_eq!(response.member_id, consensus.ids().1.0);
@@ -51,14 +51,14 @@ async fn transport_distinguishes_an_unreachable_peer_from_an_identity_mismatch()
     let address =
         raft::PeerAddress { member_id: MemberId(1), peer_urls: cluster[0].peer_urls.clone() };
     let peer = transport.peer(&address, raft::Lane::Heartbeat);
-    let header = proto::peer::PeerHeader {
+    let header = raft_proto::peer::PeerHeader {
         cluster_id: response.cluster_id,
         from_member_id: 7,
         to_member_id: 1,
         from_identity: vec![1; 16].into(),
         ..Default::default()
     };
-    let vote = proto::peer::VoteRequest { header: Some(header), ..Default::default() };
+    let vote = raft_proto::peer::VoteRequest { header: Some(header), ..Default::default() };
     let rejected = peer.vote(vote).await.expect_err("the identity does not match");
     assert!(matches!(rejected, raft::PeerError::Identity(_)), "{rejected:?}");
 }

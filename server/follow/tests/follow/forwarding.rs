@@ -1,8 +1,8 @@
 //! Tests the writes that a standby forwards to its source.
 
 use proto::etcdserverpb::PutRequest;
-use proto::log::command::Request;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 use tonic::Status;
 
 use crate::source::MockSource;

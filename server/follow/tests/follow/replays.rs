@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use proto::admin::follow_request::Action;
 use proto::etcdserverpb::DeleteRangeRequest;
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 use store::Revision;
 use tokio::time::timeout;
 

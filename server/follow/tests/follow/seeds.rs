@@ -6,7 +6,7 @@ use proto::admin::FollowState;
 use proto::admin::follow_request::Action;
 use proto::admin::follow_state::Phase;
 use proto::etcdserverpb::{AlarmMember, AlarmType, DeleteRangeRequest};
-use proto::log::command::Request;
+use raft_proto::log::command::Request;
 
 use crate::source::{Condition, Damage, MockSource};
 use crate::standby::{QUOTA_BYTES, Standby};

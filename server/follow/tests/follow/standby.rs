@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use proto::admin::follow_request::Action;
 use proto::admin::{FollowRequest, FollowState};
 use proto::etcdserverpb::RangeRequest;
-use proto::log::Mirror;
-use proto::log::command::Request;
-use proto::log::mirror::Part;
+use raft_proto::log::Mirror;
+use raft_proto::log::command::Request;
+use raft_proto::log::mirror::Part;
 use store::{HashKv, Revision};
 use tokio::sync::watch;
 

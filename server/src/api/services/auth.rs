@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use proto::etcdserverpb as pb;
-use proto::log::command::Request as Command;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request as Command;
 use services::etcdserverpb::auth_server::Auth;
 use store::auth::{AuthState, Call, ROOT};
 use tonic::{Request, Response, Status};

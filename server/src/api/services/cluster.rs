@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use proto::etcdserverpb as pb;
-use proto::peer::ask_leader_request::Request as LeaderRequest;
-use proto::peer::ask_leader_response::Response as LeaderResponse;
 use proto::status::EtcdError;
+use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
+use raft_proto::peer::ask_leader_response::Response as LeaderResponse;
 use services::etcdserverpb::cluster_server::Cluster;
 use store::auth::Call;
 use tonic::{Request, Response, Status};

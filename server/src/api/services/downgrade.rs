@@ -5,8 +5,8 @@
 
 use proto::etcdserverpb::downgrade_request::DowngradeAction;
 use proto::etcdserverpb::{DowngradeRequest, DowngradeResponse};
-use proto::log::{Downgrade, command};
 use proto::status::EtcdError;
+use raft_proto::log::{Downgrade, command};
 use tonic::Status;
 
 use super::status::status;

@@ -6,9 +6,9 @@ use proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp,
     TxnRequest, request_op,
 };
-use proto::log::command;
 use proto::spliced;
 use proto::status::EtcdError;
+use raft_proto::log::command;
 use services::etcdserverpb::kv_server::Kv;
 use store::auth::Call;
 use store::{Revision, validate};

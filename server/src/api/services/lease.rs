@@ -10,8 +10,8 @@ use proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, ResponseHeader,
 };
-use proto::log::command;
 use proto::status::EtcdError;
+use raft_proto::log::command;
 use services::etcdserverpb::lease_server::Lease;
 use store::auth::Call;
 use store::{LeaseId, validate};

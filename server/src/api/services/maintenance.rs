@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _};
 use proto::etcdserverpb as pb;
-use proto::log::command;
 use proto::status::EtcdError;
 use raft::TransferError;
+use raft_proto::log::command;
 use services::etcdserverpb::maintenance_server::Maintenance;
 use store::auth::Call;
 use store::{MemberId, Revision};

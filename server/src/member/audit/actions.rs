@@ -8,10 +8,10 @@ use proto::admin::{Client, ClientLimit};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::request_op::Request as Operation;
 use proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RequestOp, TxnRequest};
-use proto::log::command::Request;
-use proto::peer::ask_leader_request::Request as LeaderRequest;
 use proto::spliced::response_op::Response as Outcome;
 use proto::spliced::{ResponseOp, TxnResponse};
+use raft_proto::log::command::Request;
+use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
 use serde_json::{Value, json};
 
 use crate::member::auth::AuthChange;

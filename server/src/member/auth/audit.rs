@@ -2,8 +2,8 @@
 //!
 //! Invariant: no log line contains a password, a password hash or a token.
 
-use proto::log::command::Request;
 use proto::status::EtcdError;
+use raft_proto::log::command::Request;
 
 use super::Caller;
 use crate::log_text::escape_for_log;

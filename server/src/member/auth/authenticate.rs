@@ -4,8 +4,8 @@ use proto::authpb::User;
 use proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, InternalAuthenticateRequest,
 };
-use proto::log::command;
 use proto::status::EtcdError;
+use raft_proto::log::command;
 use store::{AuthEffect, Response};
 
 use super::CallerIdentity;

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use http::HeaderValue;
-use proto::log::command;
 use proto::status::EtcdError;
+use raft_proto::log::command;
 use store::auth::{AuthCaller, Call, ROOT};
 
 use super::caller::CallerCredential;

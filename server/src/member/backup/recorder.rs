@@ -8,8 +8,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use proto::archive::effect::Kind;
 use proto::archive::{Change, Effect, Position};
-use proto::log::Batch;
 use raft::StateStep;
+use raft_proto::log::Batch;
 use store::{AppliedBatch, EventKind};
 
 use crate::config::BackupSettings;

@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use proto::peer::ask_leader_request::Request;
-use proto::peer::ask_leader_response::Response;
+use raft_proto::peer::ask_leader_request::Request;
+use raft_proto::peer::ask_leader_response::Response;
 use tokio::sync::Mutex;
 
 use crate::member::Member;

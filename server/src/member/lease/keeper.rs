@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
-use proto::log::command;
+use raft_proto::log::command;
 use store::LeaseId;
 use store::limits::LEASE_FENCE_VERSION;
 use tokio::time::MissedTickBehavior;

@@ -11,15 +11,15 @@ use proto::etcdserverpb::{
     LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
-use proto::log::command;
-use proto::peer::ask_leader_request::Request as LeaderRequest;
-use proto::peer::ask_leader_response::Response as LeaderResponse;
-use proto::peer::refusal::Reason;
-use proto::peer::{
+use proto::status::EtcdError;
+use raft_proto::log::command;
+use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
+use raft_proto::peer::ask_leader_response::Response as LeaderResponse;
+use raft_proto::peer::refusal::Reason;
+use raft_proto::peer::{
     AskLeaderRequest, AskLeaderResponse, Inquiry, Refusal, RenewLeasesRequest, RenewLeasesResponse,
     Report,
 };
-use proto::status::EtcdError;
 use store::LeaseId;
 
 use super::deadlines::Renewal;

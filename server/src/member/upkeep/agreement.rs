@@ -1,7 +1,7 @@
 //! Establishes which members are healthy and have the same data as the leader.
 
 use proto::admin::{CompactionHash, MemberHealth};
-use proto::peer::Inquiry;
+use raft_proto::peer::Inquiry;
 use store::MemberId;
 
 use crate::member::Member;

@@ -6,9 +6,9 @@
 
 use proto::admin::Repair;
 use proto::admin::repair::State;
-use proto::peer::repair_response::Result as Decision;
-use proto::peer::{KnownIdentity, RepairContacts, RepairRequest, RepairResponse};
 use raft::{ClusterMember, PeerUrl};
+use raft_proto::peer::repair_response::Result as Decision;
+use raft_proto::peer::{KnownIdentity, RepairContacts, RepairRequest, RepairResponse};
 use store::MemberId;
 
 use super::agreement::{Agreement, health_of};

@@ -21,8 +21,8 @@ use parking_lot::Mutex;
 use proto::admin::repair::State;
 use proto::admin::{CompactionHash, MemberHealth, Repair};
 use proto::etcdserverpb::AlarmType;
-use proto::log::command;
-use proto::peer::Inquiry;
+use raft_proto::log::command;
+use raft_proto::peer::Inquiry;
 use tokio::time::Instant;
 
 use super::Member;

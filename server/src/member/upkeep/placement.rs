@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use proto::admin::MemberHealth;
-use proto::peer::Inquiry;
+use raft_proto::peer::Inquiry;
 use store::MemberId;
 
 use super::agreement::health_of;

@@ -10,8 +10,8 @@ use proto::admin::Repair;
 use proto::admin::repair::State;
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest};
-use proto::log::command;
 use raft::{ClusterMember, MemberChange};
+use raft_proto::log::command;
 use store::MemberId;
 use tokio::time::Instant;
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use proto::peer::repair_response::Result as Decision;
-use proto::peer::{HelloRequest, Inquiry, PeerMember, RepairContacts, RepairRequest};
 use raft::log::LogFiles;
 use raft::{Lane, PeerAddress, StartError, Transport};
+use raft_proto::peer::repair_response::Result as Decision;
+use raft_proto::peer::{HelloRequest, Inquiry, PeerMember, RepairContacts, RepairRequest};
 use store::MemberId;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

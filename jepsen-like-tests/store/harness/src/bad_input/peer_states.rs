@@ -14,7 +14,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use hyper::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use proto::peer::{self, snapshot_chunk::Part};
+use raft_proto::peer::{self, snapshot_chunk::Part};
 
 use super::peers::{FakePeer, put, term};
 use super::{BadInputOutcome, guard, start_fresh};

@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
+use peer_service::peer_client::PeerClient;
 use proto::etcdserverpb as pb;
-use proto::log::{Blank, Entry, entry};
-use proto::peer::{self, snapshot_chunk::Part};
+use raft_proto::log::{Blank, Entry, entry};
+use raft_proto::peer::{self, snapshot_chunk::Part};
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
-use services::peer::peer_client::PeerClient;
 use tonic::Status;
 use tonic::transport::Channel;
 

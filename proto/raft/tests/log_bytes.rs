@@ -6,9 +6,9 @@ use proto::etcdserverpb::{
     AlarmRequest, CompactionRequest, DeleteRangeRequest, LeaseCheckpoint, LeaseCheckpointRequest,
     LeaseGrantRequest, LeaseRevokeRequest, PutRequest, TxnRequest,
 };
-use proto::log::command::Request;
-use proto::log::entry::Payload;
-use proto::log::{
+use raft_proto::log::command::Request;
+use raft_proto::log::entry::Payload;
+use raft_proto::log::{
     Batch, Blank, Command, CommandHeader, Downgrade, Entry, MemberAttributes, StateMachineVersion,
 };
 

@@ -4,7 +4,8 @@
 use prost::Message;
 use proto::etcdserverpb::{PutRequest, RequestOp, ResponseHeader, TxnRequest, request_op};
 use proto::limits::{TXN_NESTING_MAX, txn_nesting_allowed};
-use proto::{log, peer, spliced};
+use proto::spliced;
+use raft_proto::{log, peer};
 
 fn nested_request(levels: usize) -> TxnRequest {
     let put = PutRequest { key: "k".into(), ..Default::default() };

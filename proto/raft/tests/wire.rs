@@ -26,7 +26,8 @@ const FILES: &[&str] = &[
 
 fn describe_wire_format() -> String {
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
-    let files = protox::compile(FILES, [root]).expect("the proto files compile");
+    let public = concat!(env!("CARGO_MANIFEST_DIR"), "/../messages/proto");
+    let files = protox::compile(FILES, [root, public]).expect("the proto files compile");
     let pool = DescriptorPool::decode(files.encode_to_vec().as_slice()).expect("a whole set");
     let mut lines: Vec<String> = Vec::new();
     for service in pool.services() {
