@@ -2,31 +2,20 @@
 //! invoked. It has no logic of its own: it reads arguments and the environment, chooses
 //! implementations and connects them.
 
-mod apiserver;
-mod backup;
-mod cluster;
-mod component;
-mod confirm;
-mod controllers;
 mod dev;
-mod help;
-mod logging;
 mod manual;
-mod node;
-mod past;
-mod server;
-mod system;
+mod overview;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use ::server::version::ETCD_VERSION;
 use cluster_tools::CalledAs;
 use cluster_tools::ctl::CtlHelpers;
+use components::{apiserver, backup, controllers, past};
+use member::wiring;
+use server::version::ETCD_VERSION;
+use system::dns;
 use tikv_jemallocator::Jemalloc;
-
-use crate::server::wiring;
-use crate::system::dns;
 
 /// jemalloc is the global allocator, which RocksDB uses too. Each write makes many threads allocate
 /// and free small blocks, and jemalloc saves a tenth of a put's CPU time.
@@ -34,7 +23,7 @@ use crate::system::dns;
 static ALLOCATOR: Jemalloc = Jemalloc;
 
 const CTL_HELPERS: CtlHelpers =
-    CtlHelpers { find_servers: dns::find_servers, serve_console: ::server::serve_remote_console };
+    CtlHelpers { find_servers: dns::find_servers, serve_console: server::serve_remote_console };
 
 fn main() -> ExitCode {
     let code = run_command();
@@ -47,7 +36,7 @@ fn run_command() -> ExitCode {
     let mut args = std::env::args_os();
     let program = args.next().unwrap_or_default();
     if is_invoked_as(&program, "etcd") {
-        return server::run(args, server::CalledAs::Etcd);
+        return member::run(args, member::CalledAs::Etcd);
     }
     if is_invoked_as(&program, "etcdctl") {
         return cluster_tools::ctl::run(args, CalledAs::Etcdctl(ETCD_VERSION), CTL_HELPERS);
@@ -68,11 +57,11 @@ fn run_command() -> ExitCode {
     if is_invoked_as(&program, "kube-scheduler") {
         return controllers::run(args, controllers::CalledAs::Scheduler);
     }
-    let Some(command) = args.next() else { return help::print() };
+    let Some(command) = args.next() else { return overview::print() };
     match command.to_str().unwrap_or_default() {
         "dev" => dev::run(args, cluster::find_encryption),
         "cluster" => cluster::run(args),
-        "server" => server::run(args, server::CalledAs::Engram),
+        "server" => member::run(args, member::CalledAs::Engram),
         "apiserver" => apiserver::run(args),
         "controllers" => controllers::run(args, controllers::CalledAs::Engram),
         "node" => node::run(args),
@@ -83,9 +72,9 @@ fn run_command() -> ExitCode {
         "bench" => cluster_tools::bench::run(args),
         "completions" => manual::completions(args),
         "man" => manual::man(args),
-        "version" | "--version" | "-V" => help::print_version(),
-        "help" | "--help" | "-h" => help::print(),
-        other => help::report_unknown_command(other),
+        "version" | "--version" | "-V" => overview::print_version(),
+        "help" | "--help" | "-h" => overview::print(),
+        other => overview::report_unknown_command(other),
     }
 }
 

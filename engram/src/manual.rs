@@ -9,9 +9,14 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
 use cluster_tools::{ToolError, manual};
+use components::apiserver;
+use components::backup;
+use components::controllers;
+use components::flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
+use components::past;
+use system::help;
 
-use crate::component::flags::{Flag as ComponentFlag, Treatment as ComponentTreatment};
-use crate::{apiserver, backup, cluster, controllers, dev, help, node, past};
+use crate::dev;
 
 /// Prints the completion script for the shell that the arguments name.
 pub(crate) fn completions(mut args: impl Iterator<Item = OsString>) -> ExitCode {

@@ -10,8 +10,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use api_storage::storage::{EtcdOptions, EtcdStorage, Storage};
+use member::PARENT_VARIABLE;
+use member::store_access::reserve_port;
 use rustix::process::{Pid, Signal, kill_process};
 use server::config::LogFormat;
+use system::help;
+use system::logging;
+use system::signals::ShutdownSignals;
+use system::{file_limit, notify};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStdin, Command};
@@ -19,11 +25,6 @@ use tokio::process::{Child, ChildStdin, Command};
 use super::kubernetes::Kubernetes;
 use super::options::{Node, Options};
 use super::ready_text;
-use crate::server::PARENT_VARIABLE;
-use crate::server::store_access::reserve_port;
-use crate::system::signals::ShutdownSignals;
-use crate::system::{file_limit, notify};
-use crate::{help, logging};
 
 /// The timeout for all members to become healthy.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);

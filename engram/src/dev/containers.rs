@@ -8,13 +8,9 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use controllers::joining::ClusterAdmin;
 use controllers::network::ip_range::IpRange;
-use controllers::storage::folders::PROVISIONER;
-use serde_json::json;
-
-use crate::node::ranges::{AddressRanges, RangeFlags, RangeList, ensure_disjoint};
-use crate::node::{HostFlags, NodeHost};
+use node::ranges::{AddressRanges, RangeFlags, RangeList, ensure_disjoint};
+use node::{HostFlags, NodeHost};
 
 /// The file in the node's directory that records the range flags, which must not change. Only a
 /// cluster with containers has this file.
@@ -94,18 +90,7 @@ impl ContainerFlags {
     pub(super) fn adjust_controllers(&self, options: &mut controllers::Options) {
         options.load_balancer_ranges.extend(self.load_balancer_range);
         let Some(ranges) = &self.ranges else { return };
-        crate::controllers::use_real_nodes(options);
+        components::controllers::use_real_nodes(options);
         options.node_ranges = ranges.node_ranges();
     }
-}
-
-/// Creates the default StorageClass, unless a class with that name already exists.
-pub(crate) async fn create_storage_class(kubeconfig: &Path) -> Result<()> {
-    let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
-    let class = json!({
-        "metadata": {"name": "folders", "annotations": annotations},
-        "provisioner": PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer",
-    });
-    let admin = ClusterAdmin::open(kubeconfig).await?;
-    Ok(admin.api.create("/apis/storage.k8s.io/v1/storageclasses", &class).await?)
 }

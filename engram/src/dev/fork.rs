@@ -15,9 +15,8 @@ use apiserver::past::{ForkReport, copy_cluster, isolate_fork};
 use apiserver::serve::{self, private_file};
 use archive::{Archive, Journal, JournalQuery, Timeline};
 use clap::Args;
-
-use crate::backup::point::{PointFlags, open_archive};
-use crate::help;
+use components::backup::point::{PointFlags, open_archive};
+use system::help;
 
 /// The file with the [`ForkReport`]. It is empty during the copy.
 pub(super) const MARKER_FILE: &str = "fork.json";

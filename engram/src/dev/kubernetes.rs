@@ -12,22 +12,22 @@ use anyhow::{Context as _, Result};
 use api_storage::storage::Storage;
 use apiserver::rest::Health;
 use apiserver::serve::{self, Server};
+use components::controllers::health::ControllersCheck;
+use components::controllers::threads::NestedRuntime;
+use components::controllers::watchdog::Watchdog;
 use controller_runtime::connect;
 use controller_runtime::leader::Election;
 use controllers::access::service_accounts::wait_for_default_account;
 use controllers::network::ip_range::IpRange;
+use node::create_storage_class;
+use node::{Enrolment, NodeHost, NodeTask};
+use system::help;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::containers::create_storage_class;
 use super::options::Options;
 use super::signing;
-use crate::controllers::health::ControllersCheck;
-use crate::controllers::threads::NestedRuntime;
-use crate::controllers::watchdog::Watchdog;
-use crate::help;
-use crate::node::{Enrolment, NodeHost, NodeTask};
 
 const THREADS: usize = 2;
 /// How long the startup banner waits for Kubernetes to become ready.
@@ -126,7 +126,7 @@ async fn start(
     storage: impl FnOnce() -> Result<Arc<dyn Storage>>,
 ) -> Result<(Server, CancellationToken, JoinHandle<()>)> {
     let began = Instant::now();
-    crate::component::process::publish([].into());
+    components::process::publish([].into());
     let watchdog = Watchdog::default();
     let more_checks = Health::new(vec![Arc::new(ControllersCheck(watchdog.clone()))]);
     let (mut apiserver, storage) = (serve::Options { more_checks, ..apiserver }, storage()?);

@@ -23,14 +23,14 @@ use anyhow::{Result, anyhow, bail, ensure};
 use api_storage::storage::{EtcdOptions, EtcdStorage, Storage};
 use apiserver::serve;
 use clap::Parser as _;
+use member::store_access::OwnerFilter;
+use member::wiring;
 use server::Member;
 use server::config::LogFormat;
+use system::file_limit;
+use system::help;
+use system::logging;
 
-use crate::server::store_access::OwnerFilter;
-use crate::server::wiring;
-use crate::system::file_limit;
-use crate::{help, logging};
-pub(crate) use containers::create_storage_class;
 use kubernetes::Kubernetes;
 pub(crate) use options::Options;
 

@@ -216,7 +216,7 @@ impl Options {
         }
         if self.containers.host.is_some() {
             for folder in ["node", "volumes"].map(|name| self.data_dir.join(name)) {
-                crate::node::ensure_unmounted(&folder)?;
+                node::ensure_unmounted(&folder)?;
                 remove(&folder)?;
             }
         }

@@ -252,11 +252,11 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Suite("a full file system"),
             Suite("a full file system with a reserve"),
             Test(
-                "engram/src/server/data_dir.rs",
+                "cluster-tools/member/src/data_dir.rs",
                 "data_directory_has_mode_0700_and_is_locked_exclusively",
             ),
             Test(
-                "engram/src/server/data_dir.rs",
+                "cluster-tools/member/src/data_dir.rs",
                 "etcd_data_directory_is_rejected_and_left_unchanged",
             ),
             Test(DAMAGE, "log_of_another_member_is_rejected_with_the_owner_id"),

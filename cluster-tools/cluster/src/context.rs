@@ -1,0 +1,69 @@
+//! The state that the management service and the background tasks of a running server share.
+
+use std::sync::{Arc, OnceLock};
+
+use anyhow::{Context as _, Result};
+use api_storage::encryption::EncryptedStorage;
+use components::controllers::watchdog::Watchdog;
+use server::Member;
+use tokio::sync::{mpsc, watch};
+use tokio_util::sync::CancellationToken;
+
+use super::folder::LocalServer;
+use super::keys::ServerDenyList;
+use super::records::StoreClient;
+
+/// How far a server has got with its start.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StartStage {
+    Starting,
+    /// The member is a voter, has had a quorum, and requires authentication.
+    StoreReady,
+    /// The API server is ready too, if there is one.
+    Ready,
+}
+
+pub(crate) struct ServerContext {
+    pub(crate) local: LocalServer,
+    pub(crate) deny_list: Arc<ServerDenyList>,
+    /// The store member, as soon as it has opened its data. It may have no quorum.
+    pub(crate) member: OnceLock<Arc<Member>>,
+    /// The storage of the API server, once that has started.
+    pub(crate) encrypted_storage: OnceLock<EncryptedStorage>,
+    pub(crate) repair: watch::Sender<server::RepairProgress>,
+    pub(crate) stage: watch::Sender<StartStage>,
+    /// The manifests that are not applied, each with its file and the cause.
+    pub(crate) manifest_problems: watch::Sender<Vec<String>>,
+    pub(crate) watchdog: Watchdog,
+    /// Cancelled when the server begins to stop.
+    pub(crate) shutdown: CancellationToken,
+    pub(crate) failures: mpsc::Sender<anyhow::Error>,
+}
+
+impl ServerContext {
+    /// Returns a client of this server's member. *Errors*: the member has not opened its data yet.
+    pub fn store(&self) -> Result<StoreClient> {
+        self.member.get().map(StoreClient::in_process).context("the server is still starting")
+    }
+
+    pub(crate) fn has_reached(&self, stage: StartStage) -> bool {
+        *self.stage.borrow() >= stage
+    }
+
+    pub(crate) async fn wait_for(&self, stage: StartStage) {
+        // The wait cannot fail, because `self` holds the sender.
+        drop(self.stage.subscribe().wait_for(|reached| *reached >= stage).await);
+    }
+
+    /// Runs a background task until the server stops. An error or a panic stops the server.
+    pub(crate) fn spawn(&self, task: impl Future<Output = Result<()>> + Send + 'static) {
+        let running = tokio::spawn(self.shutdown.clone().run_until_cancelled_owned(task));
+        let failures = self.failures.clone();
+        tokio::spawn(async move {
+            if let Ok(Some(Err(error))) | Err(error) = running.await.context("a task panicked") {
+                // If the queue is full, an earlier failure already stops the server.
+                drop(failures.try_send(error));
+            }
+        });
+    }
+}

@@ -1,0 +1,116 @@
+//! Checks that nodes follow a rotation of the CAs, and passes the CAs to extension API servers.
+//! Also lists and removes the access of workers.
+
+use anyhow::{Result, bail, ensure};
+use controllers::joining::{
+    CA_BUNDLE_ANNOTATION, ClusterAdmin, ClusterApi, JoinError, bundle_digest,
+};
+use hyper::{Request, header};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::ca::CaName;
+use super::deny_list;
+use super::keyring::Keyring;
+use super::revocation::HolderKind;
+use crate::folder::LocalServer;
+
+const JOIN_TOKENS: &str =
+    "/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io/token";
+const EXTENSION_CAS: &str =
+    "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
+
+/// Rejects a rotation that would lock out a node that is down.
+pub(super) async fn check_nodes_ready(local: &LocalServer) -> Result<()> {
+    let is_down = |node: &Value| {
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        !conditions.any(|it| it["type"] == "Ready" && it["status"] != "Unknown")
+    };
+    let down = find_nodes(local, is_down).await?.join(", ");
+    ensure!(down.is_empty(), "a rotation needs all nodes: start or delete {down}");
+    Ok(())
+}
+
+/// Checks that all nodes trust exactly the keyring's CAs, and have certificates of its signer.
+pub(super) async fn check_nodes_current(local: &LocalServer, keyring: &Keyring) -> Result<()> {
+    let digest = json!(bundle_digest(keyring.ca_bundle(CaName::Kubernetes).as_bytes()));
+    let is_behind = |node: &Value| node["metadata"]["annotations"][CA_BUNDLE_ANNOTATION] != digest;
+    let behind = find_nodes(local, is_behind).await?.join(", ");
+    ensure!(
+        behind.is_empty(),
+        "these nodes have not confirmed the current CAs: {behind}; `engram cluster revoke worker` \
+         expels a node"
+    );
+    Ok(())
+}
+
+/// Sets the CAs that extension API servers trust. API servers add theirs, but never remove one.
+pub(super) async fn publish_extension_cas(local: &LocalServer, keyring: &Keyring) -> Result<()> {
+    let patch = json!({"data": {
+        "client-ca-file": keyring.ca_bundle(CaName::Kubernetes),
+        "requestheader-client-ca-file": keyring.ca_bundle(CaName::FrontProxy),
+    }});
+    merge_patch(&connect(local).await?, EXTENSION_CAS, &patch).await
+}
+
+async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> {
+    let request = Request::patch(path).header(header::CONTENT_TYPE, "application/merge-patch+json");
+    api.0.request_text(request.body(patch.to_string().into_bytes())?).await?;
+    Ok(())
+}
+
+pub(super) async fn delete_join_tokens(local: &LocalServer) -> Result<()> {
+    Ok(connect(local).await?.delete(JOIN_TOKENS).await?)
+}
+
+/// Returns the ID and the expiry of each join token that has not expired.
+pub(super) async fn list_join_tokens(
+    local: &LocalServer,
+) -> Result<Vec<(String, Option<Timestamp>)>> {
+    let list = connect(local).await?.get(JOIN_TOKENS).await?;
+    let tokens = list["items"].as_array().into_iter().flatten().filter_map(|secret| {
+        let id = secret["metadata"]["name"].as_str()?.strip_prefix("bootstrap-token-")?;
+        let end = secret.pointer("/data/expiration").and_then(|encoded| {
+            String::from_utf8(go_text::base64::decode(encoded.as_str()?).ok()?)
+                .ok()?
+                .parse::<Timestamp>()
+                .ok()
+        });
+        end.is_none_or(|end| end > Timestamp::now()).then(|| (id.to_owned(), end))
+    });
+    Ok(tokens.collect())
+}
+
+/// Deletes a worker's Node, and the tokens with which it could join under another name.
+pub(super) async fn remove_worker(local: &LocalServer, name: &str) -> Result<()> {
+    delete_join_tokens(local).await?;
+    let (api, path) = (connect(local).await?, format!("/api/v1/nodes/{name}"));
+    // Order: the deletion comes first, because the API server then rejects new finalizers.
+    api.delete(&path).await?;
+    let cleared = merge_patch(&api, &path, &json!({"metadata": {"finalizers": null}})).await;
+    if let Err(JoinError::Rejected(404, _)) = api.get(&path).await {
+        return Ok(());
+    }
+    cleared?;
+    bail!("the Node {name} may still exist")
+}
+
+/// Returns the names of the nodes that match, except for revoked workers.
+async fn find_nodes(local: &LocalServer, matches: impl Fn(&Value) -> bool) -> Result<Vec<String>> {
+    let (api, mut names, mut token) = (connect(local).await?, Vec::new(), String::new());
+    loop {
+        let page = api.get(&format!("/api/v1/nodes?limit=50&continue={token}")).await?;
+        let nodes = page["items"].as_array().into_iter().flatten().filter(|node| matches(node));
+        names.extend(nodes.filter_map(|node| node["metadata"]["name"].as_str().map(str::to_owned)));
+        token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
+        if token.is_empty() {
+            let revoked = deny_list::read(local, &local.store().await?).await?;
+            names.retain(|name| revoked.find(HolderKind::Worker, name).is_none());
+            return Ok(names);
+        }
+    }
+}
+
+async fn connect(local: &LocalServer) -> Result<ClusterApi> {
+    Ok(ClusterAdmin::open(&local.folder.pki().admin_kubeconfig()).await?.api)
+}

@@ -1,0 +1,120 @@
+//! `engram cluster`: creates, runs and maintains a highly available cluster, with one process on
+//! each server.
+//!
+//! `setup` and `join` fill a server's `folder`, `parts` turns its settings into configurations, and
+//! `process` runs them. Commands reach the running servers through `records` and `management`.
+//!
+//! Must not know: how the store, the API server, the controllers or a node work.
+
+mod admission;
+mod banner;
+mod campaign;
+mod config_file;
+mod context;
+mod control_plane;
+mod flags;
+mod folder;
+mod join;
+mod keys;
+mod maintenance;
+mod management;
+mod manifests;
+mod parts;
+mod probe;
+mod process;
+mod records;
+mod settings;
+mod setup;
+mod token;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use system::help;
+
+use self::folder::ServerFolder;
+pub use self::maintenance::find_encryption;
+use self::process::NeedsOperator;
+use self::setup::ServerLaunch;
+
+/// The exit code after which the unit does not restart the server. *Source*: `EX_CONFIG`.
+const EXIT_NEEDS_OPERATOR: u8 = 78;
+
+/// Create, run and maintain a highly available cluster, with one command on each machine.
+#[derive(Parser)]
+#[command(name = "engram cluster", disable_version_flag = true)]
+pub struct ClusterCommand {
+    /// The folder of this machine's server [default: /var/lib/engram/cluster for root, otherwise
+    /// ./engram-cluster]
+    #[arg(long, global = true, env = "ENGRAM_CLUSTER_DIR", value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    #[command(subcommand)]
+    action: ClusterAction,
+}
+
+#[derive(Subcommand)]
+enum ClusterAction {
+    /// Create a cluster, with this machine as its first server
+    Init(setup::InitCommand),
+    /// Add this machine to a cluster as a server
+    Join(join::JoinCommand),
+    /// Run the server that `init` or `join` has set up on this machine
+    Run,
+    /// Print a new token with which servers or workers can join
+    Token(token::TokenCommand),
+    #[command(flatten)]
+    Maintenance(maintenance::MaintenanceCommand),
+    /// Print the administrator's shell variables for kubectl, etcdctl and `engram ctl`
+    Env,
+    /// Print a kubeconfig for a user, who has only the roles that you bind
+    Kubeconfig(keys::KubeconfigCommand),
+    /// Issue, renew or revoke the certificate of a store client, limited to a prefix
+    Credentials(keys::CredentialsCommand),
+    /// List who has access to the cluster, and who has been revoked
+    Access,
+    /// End the access of a user, an application or a worker, including its open connections
+    Revoke(keys::RevokeCommand),
+    /// Replace the CAs or another key of the cluster, without downtime
+    Rotate(keys::RotateCommand),
+}
+
+/// Runs a subcommand of `engram cluster`.
+pub fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let args = std::iter::once(OsString::from("engram cluster")).chain(args);
+    let matches = ClusterCommand::command()
+        .try_get_matches_from(args)
+        .unwrap_or_else(|error| help::exit_with_usage(error));
+    let Err(error) = components::block_on("cluster", Box::pin(execute(&matches))) else {
+        return ExitCode::SUCCESS;
+    };
+    if let Some(health) = error.downcast_ref::<maintenance::ClusterHealth>() {
+        return ExitCode::from(*health as u8);
+    }
+    help::print_error(&format!("{error:#}"));
+    if let Some(pause) = error.downcast_ref::<maintenance::monitor::PauseRequested>() {
+        help::print_error(&format!("cannot restart: {}", pause.restart()));
+    }
+    if error.is::<NeedsOperator>() { EXIT_NEEDS_OPERATOR.into() } else { ExitCode::FAILURE }
+}
+
+async fn execute(matches: &ArgMatches) -> Result<()> {
+    let ClusterCommand { data_dir, action } = ClusterCommand::from_arg_matches(matches)?;
+    let (_, matches) = matches.subcommand().context("a subcommand is required")?;
+    let folder = ServerFolder::new(data_dir)?;
+    match action {
+        ClusterAction::Init(command) => command.run(folder, matches).await,
+        ClusterAction::Join(command) => command.run(folder, matches).await,
+        ClusterAction::Run => ServerLaunch::new(&folder, true)?.start(folder.read_server()?).await,
+        ClusterAction::Env => keys::print_environment(&folder.open()?).await,
+        ClusterAction::Kubeconfig(command) => command.run(&folder.open()?).await,
+        ClusterAction::Credentials(command) => command.run(&folder.open()?).await,
+        ClusterAction::Access => keys::print_access(&folder.open()?).await,
+        ClusterAction::Revoke(command) => command.run(&folder.open()?).await,
+        ClusterAction::Rotate(command) => command.run(&folder.open()?).await,
+        ClusterAction::Maintenance(command) => command.run(&folder, matches).await,
+        ClusterAction::Token(command) => command.run(&folder.open()?).await,
+    }
+}

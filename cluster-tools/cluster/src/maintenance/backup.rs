@@ -1,0 +1,185 @@
+//! `engram cluster backup`, and the format of its file.
+//!
+//! ```text
+//! the store's database, in etcd's format
+//! the manifest as JSON, padded with spaces so that the next line ends at a multiple of 4096 bytes
+//! the manifest's padded length in 8 bytes (big endian), then "EGBACKUP"
+//! the SHA-256 of all the above
+//! ```
+//!
+//! A backup is therefore also a snapshot that `engram util snapshot` can check and restore.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{Read as _, Seek as _, Write as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use bbolt::{BboltError, TRAILER_BYTES};
+use clap::Args;
+use proto::etcdserverpb::SnapshotRequest;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use services::etcdserverpb::maintenance_client::MaintenanceClient;
+use sha2::{Digest as _, Sha256};
+use system::help;
+use tokio::time::timeout;
+
+use super::status::ClusterHealth;
+use super::survey::Contact;
+use crate::folder::LocalServer;
+use crate::keys::Keyring;
+use crate::records::{StoreClient, unpack};
+use crate::settings::{ClusterSettings, ServerRecord};
+
+const VERSION: u64 = 1;
+const MAGIC: &[u8; 8] = b"EGBACKUP";
+const FOOTER_BYTES: usize = 16;
+const BLOCK_BYTES: usize = 4096;
+const MANIFEST_BYTES_MAX: u64 = 16 << 20;
+/// The timeout for each chunk. The member reads all its data once before it sends the first.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Args)]
+pub struct BackupCommand {
+    /// The file to write; an earlier backup with this name is replaced
+    file: PathBuf,
+}
+
+/// Everything in a backup apart from the store's data.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Manifest {
+    version: u64,
+    pub(super) created_s: i64,
+    /// A revision that is not below that of the data.
+    pub(super) revision: i64,
+    pub(super) cluster: ClusterSettings,
+    pub(super) servers: Vec<ServerRecord>,
+    /// The settings of the server that made the backup, including those from its file.
+    pub(super) flags: BTreeMap<String, Vec<String>>,
+    pub(super) keyring: Keyring,
+}
+
+impl BackupCommand {
+    pub(super) async fn run(self, local: &LocalServer) -> Result<()> {
+        let (path, name) = (&self.file, self.file.display());
+        let is_replaceable = |it: fs::Metadata| {
+            it.is_file()
+                && (it.len() == 0 || File::open(path).is_ok_and(|it| find_manifest(&it).is_some()))
+        };
+        ensure!(
+            path.symlink_metadata().map_or(true, is_replaceable),
+            "{name} exists, and is not a backup"
+        );
+        let store = local.store().await?;
+        // After this read, the local member has every write that was acknowledged before it.
+        let read = store.servers().await;
+        if let Err(error) = &read {
+            help::print_error(&format!(
+                "the backup may lack the latest writes: no quorum ({error})"
+            ));
+        }
+        let part = PathBuf::from(format!("{name}.engram-part"));
+        let mut file = create_part(&part).with_context(|| format!("cannot write {name}"))?;
+        let written = write(local, &store, &mut file).await;
+        let saved = written.and_then(|()| Ok(cluster_tools::durable::rename(&part, path)?));
+        saved
+            .inspect_err(|_| drop(fs::remove_file(&part)))
+            .with_context(|| format!("cannot write {name}"))?;
+        help::print_stdout(&format!(
+            "Saved {name} ({} KiB).\nIt holds the cluster's keys: keep it secret, on another machine.\n",
+            file.metadata()?.len() >> 10
+        ));
+        ensure!(read.is_ok(), ClusterHealth::NoQuorum);
+        Ok(())
+    }
+}
+
+impl Manifest {
+    /// Describes a server's cluster as it is now, without a time and a revision.
+    pub(super) fn new(local: &LocalServer, servers: Vec<ServerRecord>) -> Result<Self> {
+        let (given, cluster) = (&local.state.given, local.state.cluster.clone());
+        let without_file =
+            |_| given.inherited.clone().into_iter().chain(given.flags.clone()).collect();
+        let (flags, keyring) =
+            (given.merge().unwrap_or_else(without_file), Keyring::load(&local.folder.0)?);
+        Ok(Self { version: VERSION, created_s: 0, revision: 0, cluster, servers, flags, keyring })
+    }
+
+    /// Checks a whole backup, and returns its manifest.
+    pub(super) fn read(path: &Path) -> Result<Self> {
+        let file = File::open(path)?;
+        ensure!(file.metadata()?.is_file(), "it is not a file");
+        let (offset, length) = match (bbolt::check_trailer(&file), find_manifest(&file)) {
+            (Ok(()), Some(found)) => found,
+            (Ok(()), None) => {
+                bail!("it is a snapshot without keys, not from `engram cluster backup`")
+            }
+            (Err(BboltError::Io(error)), _) => bail!(error),
+            (Err(_), Some(_)) => bail!("it is damaged: its checksum does not match"),
+            (Err(_), None) => bail!("it is cut off, or does not come from `engram cluster backup`"),
+        };
+        let mut bytes = vec![0; usize::try_from(length)?];
+        file.read_exact_at(&mut bytes, offset)?;
+        Self::parse(&bytes)
+    }
+
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
+        let value: Value = serde_json::from_slice(bytes).context("its manifest is damaged")?;
+        let version = value.get("version").and_then(Value::as_u64);
+        ensure!(version <= Some(VERSION), "a newer release of Engram wrote it");
+        // The parser's own message may quote a key.
+        serde_json::from_value(value).map_err(|_| anyhow!("its manifest is incomplete"))
+    }
+}
+
+/// Returns the offset and the length of the manifest.
+fn find_manifest(file: &File) -> Option<(u64, u64)> {
+    let end = file.metadata().ok()?.len().checked_sub(TRAILER_BYTES + FOOTER_BYTES as u64)?;
+    let mut footer = [0; FOOTER_BYTES];
+    file.read_exact_at(&mut footer, end).ok()?;
+    let length = u64::from_be_bytes(footer.strip_suffix(MAGIC)?.try_into().ok()?);
+    (length <= MANIFEST_BYTES_MAX).then_some((end.checked_sub(length)?, length))
+}
+
+/// Creates the temporary file, in place of one that a killed backup has left.
+fn create_part(path: &Path) -> Result<File> {
+    ensure!(!super::workspace::is_locked(path), "another backup is writing it");
+    // If the removal fails, so does the creation.
+    drop(fs::remove_file(path));
+    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    file.lock()?;
+    Ok(file)
+}
+
+async fn write(local: &LocalServer, store: &StoreClient, file: &mut File) -> Result<()> {
+    let created_s = jiff::Timestamp::now().as_second();
+    let mut client = MaintenanceClient::new(store.0.clone());
+    let mut chunks = unpack(timeout(CHUNK_TIMEOUT, client.snapshot(SnapshotRequest {})).await?)?;
+    while let Some(chunk) = timeout(CHUNK_TIMEOUT, chunks.message()).await?? {
+        file.write_all(&chunk.blob)?;
+    }
+    bbolt::check_trailer(&*file).context("the store sent a damaged snapshot")?;
+    let report =
+        Contact::make(local, local.state.server.clone()).await.reply.map_err(anyhow::Error::msg)?;
+    if let Err(error) = local.state.given.merge() {
+        help::print_error(&format!("the backup lacks the configuration file: {error:#}"));
+    }
+    // Order: the keys are read after the data. A rotation gives a key to all servers before any of
+    // them encrypts with it, and never deletes one, so these keys decrypt all of the data.
+    let manifest = Manifest::new(local, report.roster.with_former())?;
+    let manifest = Manifest { created_s, revision: report.revision, ..manifest };
+    let mut tail = serde_json::to_vec(&manifest)?;
+    tail.resize((tail.len() + FOOTER_BYTES).next_multiple_of(BLOCK_BYTES) - FOOTER_BYTES, b' ');
+    tail.extend([(tail.len() as u64).to_be_bytes(), *MAGIC].concat());
+    file.write_all_at(&tail, file.metadata()?.len() - TRAILER_BYTES)?;
+    file.rewind()?;
+    let (mut hash, mut buffer) = (Sha256::new(), vec![0; 64 * BLOCK_BYTES]);
+    while let read @ 1.. = file.read(&mut buffer)? {
+        hash.update(&buffer[..read]);
+    }
+    file.write_all(&hash.finalize())?;
+    Ok(file.sync_all()?)
+}

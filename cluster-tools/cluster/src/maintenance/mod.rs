@@ -1,0 +1,75 @@
+//! The commands that inspect and repair a cluster.
+//!
+//! `status`, `remove` and `backup` act on a `survey` of the running servers. `recover`, `restore`
+//! and `adopt` build a new store with one member (`refound`), and exchange the server's files in a
+//! `workspace`. The `monitor` of each former server then stops that server.
+//!
+//! Invariants: a server's data is set aside, and never deleted. Each command can be killed at any
+//! point, and repeated.
+
+pub(crate) mod adopt;
+mod advice;
+mod archived;
+mod backup;
+pub(crate) mod monitor;
+mod packaged;
+mod recover;
+mod refound;
+mod remove;
+pub(crate) mod replace;
+mod restore;
+mod roster;
+mod status;
+pub(crate) mod survey;
+pub(crate) mod workspace;
+
+use anyhow::Result;
+use clap::{ArgMatches, Subcommand};
+
+pub(crate) use self::archived::{find_encryption, follow_keys};
+pub(crate) use self::roster::{list_known_servers, list_left_behind, read_records};
+pub(crate) use self::status::ClusterHealth;
+use super::folder::ServerFolder;
+use super::settings::ServerRecord;
+
+#[derive(Subcommand)]
+pub(crate) enum MaintenanceCommand {
+    /// Show the servers, their health, and what is safe to do next
+    ///
+    /// The exit code is 0 for a healthy cluster, 3 for a degraded one, and 4 without a quorum.
+    Status(status::StatusCommand),
+    /// Remove a running or dead server from the cluster
+    Remove(remove::RemoveCommand),
+    /// Continue with this server alone, after the quorum is lost for good
+    Recover(recover::RecoverCommand),
+    /// Save the cluster's data, keys and settings in a file
+    Backup(backup::BackupCommand),
+    /// Restore the cluster from an archive or a backup, with this machine as its first server
+    Restore(Box<restore::RestoreCommand>),
+}
+
+impl MaintenanceCommand {
+    pub async fn run(self, folder: &ServerFolder, matches: &ArgMatches) -> Result<()> {
+        match self {
+            Self::Status(command) => command.run(&folder.open()?).await,
+            Self::Remove(command) => command.run(&folder.open()?).await,
+            Self::Recover(command) => command.run(folder).await,
+            Self::Backup(command) => command.run(&folder.open()?).await,
+            Self::Restore(command) => command.run(folder, matches).await,
+        }
+    }
+}
+
+/// Returns the number of voters that form a quorum.
+fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+fn join_names<'a>(servers: impl IntoIterator<Item = &'a ServerRecord>) -> String {
+    servers.into_iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
+}
+
+/// Formats seconds of Unix time as in RFC 3339.
+fn format_time(seconds: i64) -> String {
+    jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
+}

@@ -1,0 +1,160 @@
+//! `engram cluster init`, and the steps that all commands share which set up and start a server.
+//!
+//! Invariant: a server whose store member does not exist yet is discarded when its setup fails or
+//! is repeated. A server that has a member is never discarded.
+
+use std::path::PathBuf;
+use std::time::Instant;
+
+use anyhow::{Context as _, Result};
+use clap::{ArgMatches, Args};
+use system::confirm::ConfirmFlags;
+use system::help;
+use system::service::Unit;
+
+use super::banner::Banner;
+use super::config_file::GivenSettings;
+use super::flags::SetupFlags;
+use super::folder::{FolderLock, LocalServer, ServerFolder, ServerPhase, ServerState};
+use super::keys::Keyring;
+use super::maintenance::{adopt, workspace};
+use super::parts::ServerParts;
+use super::probe::ServerPorts;
+use super::process;
+
+#[derive(Debug, Args)]
+pub(crate) struct InitCommand {
+    /// Continue the package's single control plane, whose files are below ROOT [default: /]
+    #[arg(long, value_name = "ROOT", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "/", required_if_eq("dry_run", "true"))]
+    adopt: Option<PathBuf>,
+    #[command(flatten)]
+    confirm: ConfirmFlags,
+    #[command(flatten)]
+    setup: SetupFlags,
+}
+
+impl InitCommand {
+    pub async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
+        let given = GivenSettings::new(&self.setup, matches)?;
+        let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
+        launch.banner.invites = true;
+        if let Some(local) = launch.find_existing(&given)? {
+            return launch.start_existing(local, self.confirm).await;
+        }
+        if let Some(root) = &self.adopt {
+            drop(launch);
+            return adopt::run(root, &folder, given, self.confirm, self.setup.foreground).await;
+        }
+        adopt::ensure_nothing_to_adopt(&folder)?;
+        let flags = given.read()?;
+        let (server, cluster) = (flags.new_server()?, flags.new_cluster()?);
+        launch.ports = Some(ServerPorts::open(&server)?);
+        let state = ServerState::new(ServerPhase::Creating, server, cluster, given);
+        let local = launch.discard_on_error(launch.create(state, &Keyring::generate()?))?;
+        launch.start(local).await
+    }
+}
+
+/// A locked folder whose server is about to start.
+pub(crate) struct ServerLaunch {
+    folder: ServerFolder,
+    lock: FolderLock,
+    foreground: bool,
+    /// Whether the command may have a token in its arguments or its environment. The server then
+    /// runs as `engram cluster run`, which has neither.
+    pub(crate) may_have_token: bool,
+    pub(crate) banner: Banner,
+    /// The server's ports, if they are open already.
+    pub(crate) ports: Option<ServerPorts>,
+}
+
+impl ServerLaunch {
+    pub fn new(folder: &ServerFolder, foreground: bool) -> Result<Self> {
+        let banner = Banner { began: Instant::now(), invites: false };
+        Ok(Self {
+            folder: folder.clone(),
+            lock: workspace::lock_folder(folder)?,
+            foreground,
+            may_have_token: false,
+            banner,
+            ports: None,
+        })
+    }
+
+    /// Returns the folder's server with the new settings. If there is none, the folder is ready for
+    /// [`Self::create`].
+    pub(crate) fn find_existing(&self, given: &GivenSettings) -> Result<Option<LocalServer>> {
+        let Some(mut local) = self.folder.find_server()? else {
+            return self.folder.ensure_unused().map(|()| None);
+        };
+        let is_new = matches!(local.state.phase, ServerPhase::Creating | ServerPhase::Joining);
+        if is_new && !self.folder.has_member() {
+            return self.folder.discard_setup().map(|()| None);
+        }
+        let (folder, name) = (&self.folder, &local.state.server.name);
+        // A restart must not wait for a blocked standard error.
+        system::logging::start_queues()?;
+        help::print_error(&format!("{folder} already holds the server {name:?}"));
+        for flag in local.state.given.list_dropped(given) {
+            help::print_error(&format!("--{flag} was given before, and no longer applies"));
+        }
+        local.state.given =
+            GivenSettings { inherited: local.state.given.inherited, ..given.clone() };
+        Ok(Some(local))
+    }
+
+    /// Writes the files of a new server, and checks that all its parts accept their settings.
+    pub(crate) fn create(&self, state: ServerState, keyring: &Keyring) -> Result<LocalServer> {
+        let mut local = LocalServer { folder: self.folder.clone(), state };
+        local.save()?;
+        keyring.save(&self.folder.0)?;
+        ServerParts::check_with_node(&mut local)?;
+        Ok(local)
+    }
+
+    /// Starts the server of a repeated `init` or `join`, unless that is a dry run.
+    pub(crate) async fn start_existing(
+        self,
+        mut local: LocalServer,
+        confirm: ConfirmFlags,
+    ) -> Result<()> {
+        if confirm.dry_run {
+            return confirm
+                .confirm(&[format!("Start the server that is in {}.", self.folder)])
+                .map(drop);
+        }
+        ServerParts::check_with_node(&mut local)?;
+        self.start(local).await
+    }
+
+    pub(crate) fn discard_on_error(&self, created: Result<LocalServer>) -> Result<LocalServer> {
+        // If the removal fails too, the next attempt repeats it and reports its error.
+        created.inspect_err(|_| drop(self.folder.discard_setup()))
+    }
+
+    /// Saves the server's settings if they are valid, and runs it until it is stopped, or leaves
+    /// that to the packaged unit.
+    pub(crate) async fn start(self, mut local: LocalServer) -> Result<()> {
+        process::check_phase(&local)?;
+        let parts = ServerParts::read(&mut local)?;
+        let ports = self.ports.map_or_else(|| ServerPorts::open(&local.state.server), Ok)?;
+        local.save()?;
+        if !self.foreground && Unit::CLUSTER.is_usable(&self.folder.0) {
+            drop((parts, ports, self.lock));
+            // The cluster may need the vote of a joined server, so its unit keeps trying.
+            match local.state.phase {
+                ServerPhase::Creating => Unit::CLUSTER.start_or_disable().await?,
+                _ => Unit::CLUSTER.enable_and_start().await?,
+            }
+            self.banner.print(&local, &Unit::CLUSTER.describe()).await;
+            return Ok(());
+        }
+        if self.may_have_token {
+            return Err(self.folder.exec_server()).context("cannot run the server");
+        }
+        let result = process::run(local, parts, ports.into_api_port(), self.banner).await;
+        drop(self.lock);
+        result
+    }
+}

@@ -1,0 +1,137 @@
+//! `engram node`: makes this machine a node. It configures and supervises containerd, the kubelet,
+//! kube-proxy and CoreDNS, and maintains the pod network.
+//!
+//! Invariants: a machine runs at most one node; nothing on the machine is changed before all checks
+//! have passed; a stopped node leaves behind no process, mount, route or rule, unless it is being
+//! restarted. Must not know: which control plane it joins.
+
+mod agent;
+mod certificates;
+mod cgroups;
+mod configuration;
+mod containers;
+mod enrolment;
+mod firewall;
+mod flags;
+mod host;
+mod kubelet_folder;
+mod lifecycle;
+mod link;
+mod mounts;
+mod network;
+mod programs;
+pub mod ranges;
+mod routes;
+mod runtime;
+mod storage_class;
+mod supervisor;
+mod unit;
+mod versions;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Parser as _;
+use controllers::joining::{ClusterAdmin, JoinToken};
+use server::config::LogFormat;
+use server::version::ENGRAM_VERSION;
+use system::help;
+use system::logging;
+use system::signals::ShutdownSignals;
+use system::{exec, notify};
+
+pub use enrolment::Enrolment;
+use flags::NodeAction;
+pub use flags::{HostFlags, NodeCommand, parse_node_name};
+pub use host::NodeHost;
+pub use lifecycle::{NodeTask, stop_leftover_pods};
+pub use mounts::ensure_unmounted;
+pub use network::route_to_pods;
+pub use storage_class::create_storage_class;
+
+/// Runs a node until Ctrl-C, or runs one of the subcommands.
+pub fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
+    let name = OsString::from("engram node");
+    let args: Vec<OsString> = args.collect();
+    let command = NodeCommand::try_parse_from(std::iter::once(name).chain(args.clone()))
+        .unwrap_or_else(|error| help::exit_with_usage(error));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime
+        .context("cannot start")
+        .and_then(|runtime| runtime.block_on(execute(command, &args)))
+    {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            help::print_error(&format!("{error:#}"));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn execute(command: NodeCommand, args: &[OsString]) -> Result<()> {
+    let output = match &command.action {
+        None if unit::is_wanted(&command, args) => unit::join(command, args).await?,
+        None => {
+            hide_token(&command, args)?;
+            return serve(command).await;
+        }
+        Some(NodeAction::Token { kubeconfig, ttl }) => {
+            format!("{}\n", ClusterAdmin::open(kubeconfig).await?.invite(*ttl).await?)
+        }
+        Some(NodeAction::LoadImage { archives, data_dir }) => {
+            containers::load_images(archives, data_dir.as_deref()).await?
+        }
+    };
+    help::print_stdout(&output);
+    Ok(())
+}
+
+/// Starts this process again with the token in its environment, if the token is on its command
+/// line. Other users can read a command line for as long as the node runs.
+fn hide_token(command: &NodeCommand, args: &[OsString]) -> Result<()> {
+    let others = flags::remove_flags(args, &["--token"]);
+    if others.len() == args.len() {
+        return Ok(());
+    }
+    let args = std::iter::once(OsString::from("node")).chain(others);
+    Err(exec::replace_process(args, command.token.as_deref())).context("cannot start")
+}
+
+async fn serve(command: NodeCommand) -> Result<()> {
+    let began = Instant::now();
+    let token = command
+        .token
+        .map(|text| text.parse::<JoinToken>())
+        .transpose()
+        .map_err(|it| anyhow!("{it}"))?;
+    let enrolment = match command.kubeconfig {
+        Some(path) => {
+            Enrolment::Administrator(path, command.pod_range.map(|it| it.0).unwrap_or_default())
+        }
+        None => Enrolment::Worker(command.join, token),
+    };
+    enrolment.check(&command.data_dir, &command.host).await?;
+    let host = Arc::new(NodeHost::claim(&command.data_dir, command.host)?);
+    logging::start("info", LogFormat::Json, &[host.path("logs/engram.log")])?;
+    let mut signals = ShutdownSignals::with_restart().context("cannot listen for signals")?;
+    let mut node = NodeTask::start(Arc::clone(&host), enrolment);
+    if signals.run_until_signal(node.ready()).await?.is_some() {
+        help::print_stdout(&format!(
+            "engram {ENGRAM_VERSION}  node \"{}\" at {}, ready in {} ms\n\n  Logs        {}\n\n\
+             Ctrl-C stops it and its pods.\n",
+            host.name,
+            host.address,
+            began.elapsed().as_millis(),
+            host.path("logs"),
+        ));
+        notify::ready();
+        signals.next().await;
+    }
+    tokio::select! {
+        stopped = node.stop() => stopped,
+        () = signals.second_interrupt() => bail!("interrupted again: stopped without waiting"),
+    }
+}
