@@ -26,10 +26,11 @@ const BUG_MAX_S: &str = "1200";
 
 /// The directories that may contain a planted bug, each with the cargo arguments for its tests that
 /// start no full member. Those tests must still pass with the bug.
-const UNIT_TESTS: [(&str, &[&str]); 4] = [
+const UNIT_TESTS: [(&str, &[&str]); 5] = [
     ("store/", &["-p", "engram-store"]),
     ("watch/", &["-p", "engram-watch"]),
-    ("raft/", &["-p", "engram-raft", "--lib", "--test", "log"]),
+    ("raft/", &["-p", "engram-raft", "--lib"]),
+    ("raft/", &["-p", "engram-raft", "--test", "consensus", "log::"]),
     ("server/", &["-p", "engram-server", "--lib"]),
 ];
 

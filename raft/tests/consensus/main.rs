@@ -1,4 +1,5 @@
-//! Tests of in-process clusters with one, three or five members on an in-memory network.
+//! Tests of in-process clusters with one, three or five members on an in-memory network, and
+//! of the log.
 
 mod cancelled_callers;
 mod cluster;
@@ -11,6 +12,7 @@ mod held_streams;
 mod high_latency;
 mod identities;
 mod late_responses;
+mod log;
 mod lost_disks;
 mod membership;
 mod outages;

@@ -35,7 +35,7 @@ const FILES_ALLOWED_TO_SLEEP: &[&str] = &[
     "raft/transport/tests/sockets/slow_link.rs",
     // These files poll a condition until it holds.
     "raft/transport/tests/sockets/members.rs",
-    "store/rocks/tests/engine_rocks.rs",
+    "store/rocks/tests/rocks/engine_rocks.rs",
 ];
 
 /// Checks the syntax tree of a Rust file.

@@ -1,6 +1,8 @@
 //! Runs single controllers in virtual time, against a scripted API server and caches that lag.
+//! The module `kube_apiserver` runs all controllers together against a real server.
 
 mod collector;
+mod kube_apiserver;
 mod migration;
 mod namespaces;
 mod nodes;

@@ -155,7 +155,7 @@ const GRPC: &[BadInputRow] = &[
                 "txn_nesting_limit_stays_within_the_protobuf_decoder_limit",
             ),
             Test(
-                "proto/raft/tests/nesting.rs",
+                "proto/raft/tests/wire/nesting.rs",
                 "a_request_beyond_prosts_limit_is_an_error_and_not_a_crash",
             ),
         ],

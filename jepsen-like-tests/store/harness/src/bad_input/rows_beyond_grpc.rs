@@ -12,9 +12,9 @@ const SCANNED: &str = "server/src/api/http/gateway/scan.rs";
 const OBJECTS: &str = "jepsen-like-tests/kubernetes/src/diff/bad_input.txt";
 const OBJECTS_IN_CODE: &str = "jepsen-like-tests/kubernetes/src/diff/bad_input.rs";
 const KUBERNETES: &str = "Kubernetes bad input";
-const DAMAGE: &str = "raft/tests/log/damage.rs";
-const ENGINES: &str = "store/rocks/tests/engine_rocks.rs";
-const PAGES: &str = "store/bbolt/tests/damaged.rs";
+const DAMAGE: &str = "raft/tests/consensus/log/damage.rs";
+const ENGINES: &str = "store/rocks/tests/rocks/engine_rocks.rs";
+const PAGES: &str = "store/bbolt/tests/files/damaged.rs";
 const CONFIG: &str = "engram/tests/binary/config.rs";
 const TLS: &str = "engram/tests/binary/tls.rs";
 const UNSUITABLE: &str = "engram/tests/binary/unsuitable_certificates.rs";
@@ -363,7 +363,7 @@ pub(super) const ROWS: &[BadInputRow] = &[
             Suite("flipped bits in the tables"),
             Suite("flipped bits in the tables of a running member"),
             Suite("detected corruption is reported"),
-            Test("store/tests/store.rs", "store_with_corrupt_rows_fails_to_open"),
+            Test("store/tests/store/interface.rs", "store_with_corrupt_rows_fails_to_open"),
             Test("store/src/format/codec.rs", "any_flipped_bit_is_detected_as_corruption"),
         ],
     ),

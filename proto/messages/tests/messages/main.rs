@@ -1,0 +1,4 @@
+//! Tests of spliced responses and of status codes.
+
+mod spliced;
+mod status;

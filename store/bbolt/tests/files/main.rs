@@ -1,0 +1,4 @@
+//! Tests that write and read etcd's database files.
+
+mod damaged;
+mod round_trip;

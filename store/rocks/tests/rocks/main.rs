@@ -1,0 +1,9 @@
+//! Tests of the RocksDB engine, and of the store on top of it.
+
+mod bytes_read;
+mod damaged_checkpoints;
+mod engine_rocks;
+mod exit;
+mod store_rocks;
+#[path = "../../../tests/store/support/mod.rs"]
+mod support;
