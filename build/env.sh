@@ -19,8 +19,8 @@ fi
 export ENGRAM_TARGET_DIR=${CARGO_TARGET_DIR:-$engram_root/target}
 
 # RocksDB is compiled once into an archive of its own, not once per profile and clone. The key is the version in
-# Cargo.lock and the features asked for in Cargo.toml. The archive in a folder that ends in -O1 is lightly optimised, and
-# compiles in half the time. A release build links the fully optimised one, whose folder has no suffix.
+# Cargo.lock and the features asked for in Cargo.toml. The archive in a folder that ends in -O1 comes from conda-forge, or is
+# lightly optimised to compile in half the time. A release build links the fully optimised one, whose folder has no suffix.
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
   engram_rocksdb_version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = "\(.*\)"$/\1/p}' \
     "$engram_root/Cargo.lock")

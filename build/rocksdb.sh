@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # Compiles RocksDB once into $ROCKSDB_LIB_DIR/librocksdb.a, so that no other build has to. Called by build/ready.sh.
+# For a folder whose name ends in -O1, which no release links, it first tries build/rocksdb-conda.sh.
 #
 # The sources, their list and version are those of the workspace's own librocksdb-sys (Cargo.lock). Sixteen units include
 # all of them, as RocksDB's own `make unity.a` does with one: a file by itself spends most of its time on the same headers.
@@ -25,8 +26,8 @@ folder_of() {
   cargo metadata --format-version 1 --locked 2>/dev/null |
     grep -o "\"manifest_path\":\"[^\"]*/$1-[^\"]*\"" | head -n 1 | cut -d'"' -f4 | xargs -r dirname
 }
-package=$(folder_of librocksdb-sys)
-lz4=$(folder_of lz4-sys)
+package=$(folder_of librocksdb-sys) || true
+lz4=$(folder_of lz4-sys) || true
 if [ -z "$package" ] || [ -z "$lz4" ]; then
   printf 'build: cargo cannot fetch the sources of RocksDB; `cargo fetch --locked` says why\n' >&2
   exit 1
@@ -81,7 +82,23 @@ progress() {
     "$level" "$(compiled)" $((units + 1)) $((seconds / 60)) $((seconds % 60))
 }
 
+install_archive() {
+  cp "$output/librocksdb.a" "$archive.new.$$"
+  mv "$archive.new.$$" "$archive"
+  rm -rf "$output"
+  printf 'build: RocksDB is in %s (%d s)\n' "$archive" $((SECONDS - started)) >&2
+}
+
 started=$SECONDS
+if [ "$level" = -O1 ] && [ "$(uname -m)" = x86_64 ] && command -v micromamba >/dev/null; then
+  printf 'build: downloading RocksDB from conda-forge, once on this machine\n' >&2
+  if (cd "$output" && "$root/build/rocksdb-conda.sh" "$package") >"$output-conda.log" 2>&1; then
+    install_archive
+    exit
+  fi
+  printf 'build: compiling RocksDB instead; the reason is in %s\n' "$output-conda.log" >&2
+  rm -rf "$output" && mkdir "$output"
+fi
 # In a process group of its own, so that stopping this stops the compilers too.
 set -m
 if [ "$(uname -s)" = Linux ]; then compile_units >"$log" 2>&1 & else compile_by_cargo >"$log" 2>&1 & fi
@@ -107,7 +124,4 @@ if ! wait "$compiler"; then
   exit 1
 fi
 
-cp "$output/librocksdb.a" "$archive.new.$$"
-mv "$archive.new.$$" "$archive"
-rm -rf "$output"
-printf 'build: RocksDB is in %s (%d s)\n' "$archive" $((SECONDS - started)) >&2
+install_archive
