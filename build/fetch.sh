@@ -81,7 +81,7 @@ run_recipe() {
   log "done in $((SECONDS - started)) s"
 }
 
-# Sets result[NAME] to 0, 1 or 3, after it has done so for the rows that NAME depends on.
+# Sets result[NAME] to 0, 1 or 3, after it has done so for the rows that NAME depends on. Prints a 1 or 3 with its reason.
 # Never call this function in a condition: bash would then ignore `set -e` in the recipe.
 fetch() {
   local name=$1 state=$cache/fetch/$1 recipe=get_${1//-/_} toolchains dependencies inputs description dependency packages stamp started
@@ -99,15 +99,35 @@ fetch() {
   [ "$mode" != --check ] || exit 1
   mkdir -p "$cache/fetch" && exec 9>"$state.lock" && flock 9 || exit 1
   rm -f "$state.reason"
-  (set -e && shopt -s inherit_errexit; run_recipe) &>"$state.log" </dev/null 9>&-
+  (set -e && shopt -s inherit_errexit; run_recipe) &>"$state.log" </dev/null 4>&- 9>&-
   result[$name]=$?
   if [ -e "$state.reason" ]; then
-    result[$name]=3 reasons+=("$name: $(cat "$state.reason")")
+    result[$name]=3
+    echo "3 $name: $(cat "$state.reason")"
   elif [ "${result[$name]}" != 0 ]; then
     tail -n 20 "$state.log" >&2
-    result[$name]=1 failures+=("$name: failed; see $state.log")
+    result[$name]=1
+    echo "1 $name: failed; see $state.log"
   fi
   exec 9>&-
+}
+
+fetch_each() { for name; do fetch "$name"; done; }
+
+# Downloads run while Go compiles. The long tier follows alone, because its rows install packages and depend on the others.
+fetch_all() {
+  local compiled=() downloaded=() long=()
+  for name; do
+    case $(grep "^$name|" <<<"$table" | cut -d'|' -f2,3) in
+      long*) long+=("$name") ;;
+      *'|go') compiled+=("$name") ;;
+      *) downloaded+=("$name") ;;
+    esac
+  done
+  # Unlike a background job, a pipeline stops on Ctrl-C.
+  { { fetch_each "${compiled[@]}" >&4; } | fetch_each "${downloaded[@]}"; } 4>&1
+  [ "${PIPESTATUS[*]}" = "0 0" ] || exit 1
+  fetch_each "${long[@]}"
 }
 
 mode=
@@ -120,8 +140,11 @@ for name in "${@:-}"; do
     { echo "fetch: no row is named '$name'. Usage: build/fetch.sh [--check] NAME... | --list" >&2 && exit 2; }
 done
 declare -A result=()
-reasons=() failures=()
-for name in "$@"; do fetch "$name"; done
-for line in "${reasons[@]}" "${failures[@]}"; do echo "fetch: $line" >&2; done
-[ ${#failures[@]} = 0 ] || exit 1
-[ ${#reasons[@]} = 0 ] || exit 3
+problems=$(fetch_all "$@" | sort -ru)
+status=$?
+# Failures sort last, and so decide the exit status.
+while read -r code reason && [ -n "$code" ]; do
+  echo "fetch: $reason" >&2
+  [ "$status" = 1 ] || status=$code
+done <<<"$problems"
+[ "$status" = 0 ] || exit "$status"

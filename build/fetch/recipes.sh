@@ -19,10 +19,11 @@ system_packages() {
 empty_folder() { rm -rf "$1" && mkdir -p "$1"; }
 
 # go_build PROGRAM MODULE ARGUMENTS...: all Go builds use -trimpath and no cgo, so that they share Go's build cache.
+# The linker leaves out debug information, which takes long to write.
 go_build() {
   log "building ${1##*/}"
   mkdir -p "${1%/*}"
-  go -C "$2" build -trimpath -o "$1.new" "${@:3}"
+  go -C "$2" build -trimpath -ldflags=-w -o "$1.new" "${@:3}"
   mv "$1.new" "$1"
   provides "$1"
 }
@@ -32,7 +33,7 @@ build_kubernetes() {
   local version program
   version=$(go -C "$1" list -m -f '{{.Version}}' k8s.io/kubernetes)
   for program in "${@:2}"; do
-    go_build "$cache/peers/bin/$program" "$1" -ldflags "-X k8s.io/component-base/version.gitVersion=$version" \
+    go_build "$cache/peers/bin/$program" "$1" -ldflags "-w -X k8s.io/component-base/version.gitVersion=$version" \
       "k8s.io/kubernetes/cmd/$program"
   done
 }
@@ -79,7 +80,7 @@ from_npm() {
 # from_pip FOLDER REQUIREMENTS
 from_pip() {
   python3 -m venv --clear "$1"
-  "$1/bin/python" -m pip install --disable-pip-version-check --no-deps -r "$2"
+  "$1/bin/python" -m pip install --disable-pip-version-check --no-compile --no-deps -r "$2"
   provides "$1/bin/python"
 }
 
@@ -149,7 +150,7 @@ get_qemu() {
 get_kubeadm() {
   local home=$cache/kubeadm version major minor variables source image parts
   # shellcheck source=/dev/null
-  . "$PWD/cluster/image.sh"
+  . "$PWD/machines/cluster/image.sh"
   PATH=$home:$cache/peers/bin:$PATH:/usr/sbin
   read -r version source < <(go -C rig/peers/kubeadm list -m -f '{{.Version}} {{.Dir}}' k8s.io/kubernetes)
   # Without a major version, kubeadm does not know which releases it supports.
@@ -184,7 +185,9 @@ get_scale() { go_build "$cache/clients/go/scale" kubernetes/scale .; }
 # from_maven HOME FOLDER SOURCE...: compiles the sources against the jars of FOLDER/pom.xml.
 from_maven() {
   empty_folder "$1"
-  mvn -q -B -f "$2" -Dmaven.repo.local="$cache/clients/maven" dependency:copy-dependencies -DoutputDirectory="$1/jars"
+  # The optimising compiler of the JVM does not pay off in so short a run.
+  MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" \
+    mvn -q -B -f "$2" -Dmaven.repo.local="$cache/clients/maven" dependency:copy-dependencies -DoutputDirectory="$1/jars"
   (cd "$1/jars" && sha256sum --check --strict --quiet) <"$2/jars.sha256"
   javac -nowarn -d "$1/classes" -cp "$1/jars/*" "${@:3}"
   provides "$1/classes"
@@ -281,16 +284,19 @@ get_prometheus() {
 # The tests read Go's module cache. The links only show whether the modules are still there.
 get_cel_tests() { link_modules "$cache/cel-tests" rig/peers/kubernetes cel.dev/expr k8s.io/{api,apiextensions-apiserver,kubernetes}; }
 
-get_cargo_deny() {
-  local home=$cache/tools/cargo-deny version=0.19.0
-  if command -v micromamba; then
-    from_conda "$home" "cargo-deny=$version"
-  else
-    log "compiling cargo-deny, which takes several minutes"
-    env -u CARGO_TARGET_DIR cargo install --locked --force --root "$home" "cargo-deny@$version"
+# cargo_tool NAME VERSION
+cargo_tool() {
+  local home=$cache/tools/$1
+  if ! from_conda "$home" "$1=$2"; then
+    log "compiling $1, which takes several minutes"
+    env -u CARGO_TARGET_DIR cargo install --locked --debug --config profile.dev.debug=false --force --root "$home" "$1@$2"
   fi
-  make_link "$home/bin/cargo-deny" "$cache/tools/bin/cargo-deny"
+  make_link "$home/bin/$1" "$cache/tools/bin/$1"
 }
+
+get_cargo_deny() { cargo_tool cargo-deny 0.19.0; }
+
+get_nextest() { cargo_tool cargo-nextest 0.9.132; }
 
 get_seaweedfs() {
   local home=$cache/tools/seaweedfs
@@ -347,7 +353,7 @@ get_addons() {
   local home=$cache/addons flags=(-trimpath -ldflags=-s) unoptimised='-N -l -dwarf=false' metrics=sigs.k8s.io/metrics-server@v0.8.1
   PATH=$home/bin:$PATH:/usr/sbin
   # shellcheck source=/dev/null
-  . "$PWD/cluster/image.sh"
+  . "$PWD/machines/cluster/image.sh"
   make_link "$(debian_files hey)/usr/bin/hey" "$home/bin/hey"
   make_link "$(busybox_image)" "$home/busybox.tar"
   # The path is relative, so that every clone checks for its own link.

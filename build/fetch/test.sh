@@ -13,6 +13,8 @@ good      | test |                |        | input | succeeds
 broken    | test |                |        |       | fails halfway
 lacking   | test | absent-program |        |       | lacks a toolchain
 dependent | long |                | broken |       | depends on a row that fails
+compiled  | test | go             |        |       | waits for the next row
+received  | test |                |        |       | lets the previous row finish
 END
 cat >build/fetch/recipes.sh <<'END'
 system_packages() { :; }
@@ -21,6 +23,9 @@ get_good() { helper; provides "$cache/good"; }
 get_broken() { (exit 3); true; }
 get_lacking() { :; }
 get_dependent() { :; }
+go() { :; }
+get_compiled() { timeout 60 sh -c 'until [ -e "$0" ]; do sleep 0.1; done' "$cache/received"; }
+get_received() { touch "$cache/received"; }
 END
 passed=0 failed=0
 
@@ -43,6 +48,7 @@ expect "a missing toolchain has its own status" 3 build/fetch.sh lacking good
 expect "the last line is the reason" 0 test "$(tail -n 1 stderr)" = "fetch: lacking: absent-program is needed"
 expect "a current row is not fetched again" 0 test "$(cat cache/good)" = v1
 expect "a failure outweighs a missing toolchain" 1 build/fetch.sh broken lacking
+expect "a download does not wait for a compiler" 0 build/fetch.sh compiled received
 expect "an unknown name is rejected" 2 build/fetch.sh unknown
 expect_check "a stamp covers the inputs" 1 sed -i s/1/2/ jepsen-like-tests/input
 expect_check "a stamp covers the functions that a recipe calls" 1 sed -i s/v1/v2/ build/fetch/recipes.sh
