@@ -17,6 +17,8 @@ mkdir -p "$mirror"
 exec 7>"$mirror.lock"
 flock 7
 export GIT_INDEX_FILE=$mirror.index
+# After a restore from an archive, git would otherwise write every file again.
+git --work-tree="$mirror" update-index -q --refresh
 git --work-tree="$mirror" read-tree --reset -u HEAD
 git --work-tree="$mirror" diff-files --quiet || git --work-tree="$mirror" checkout-index --all --force
 # What is no part of this commit is not tested with it.

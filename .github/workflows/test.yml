@@ -52,6 +52,19 @@ jobs:
           key: engram-${{ hashFiles('Cargo.lock', 'build/fetch/**', 'jepsen-like-tests/**/go.sum') }}-${{ github.event_name == 'schedule' && github.run_id || inputs.part }}
           restore-keys: engram-
 
+      # Cargo compares modification times, so the output is saved with the copy of the sources that build/mirror.sh keeps.
+      - name: Restore Rust's build output
+        uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cargo/registry
+            ~/.cache/engram/source
+            ~/.cache/engram/source.index
+            ~/.cache/engram/target/debug/.fingerprint
+            ~/.cache/engram/target/debug/build
+            ~/.cache/engram/target/debug/deps/*.*
+          key: rust-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}-${{ github.event_name == 'schedule' || inputs.part }}
+
       - name: Restore the times at which the suites last passed
         uses: actions/cache/restore@v4
         with:
@@ -75,7 +88,7 @@ jobs:
           [ -z "$PART" ] || target=(long "PART=$PART")
           [ "$GITHUB_EVENT_NAME" != schedule ] || target=(long MINUTES=120)
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make "${target[@]}"
-          sudo chown -R "$USER" ~/.cache/engram
+          sudo chown -R "$USER" ~/.cache/engram ~/.cargo
 
       # A suite that fails must not make the next run repeat those that passed.
       - name: Save the times at which the suites last passed
