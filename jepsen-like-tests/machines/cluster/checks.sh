@@ -8,7 +8,7 @@
 #   holds "the node is ready" prints Ready kubectl get nodes
 set -euo pipefail
 cluster=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=${cluster%/*/*}
+root=${cluster%/*/*/*}
 ENGRAM_BIN=$(realpath -m "${ENGRAM_BIN:-$root/bin/engram}")
 export ENGRAM_BIN ENGRAM_CACHE=${ENGRAM_CACHE:-$HOME/.cache/engram}
 # shellcheck source=jepsen-like-tests/machines/cluster/image.sh
