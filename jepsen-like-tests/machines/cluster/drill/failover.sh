@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Measures how fast three servers start, the memory of an idle server, and the pause after a power cut of the machine that leads
-# both the store and the controllers. docs/testing/cluster.md has the method. A missed aim is printed, and is not a failure.
+# both the store and the controllers. docs/testing/cluster.md has the method. A time above its limit is a failure.
 # shellcheck source=jepsen-like-tests/machines/cluster/drill/workload.sh
 . "$(dirname "$0")/workload.sh"
 begin_suite "cluster measurements" "$@"
@@ -8,12 +8,13 @@ idle_seconds=10
 # The node controller waits 50 s for a heartbeat, counted from its own start, and checks every 5 s.
 node_grace_seconds=56
 
-# report_time TEXT START END AIM-SECONDS
-report_time() {
-  awk -v text="$1" -v start="$2" -v end="$3" -v aim="$4" \
-    'BEGIN {printf "measured: %s after %.1f s (aim: %d s%s)\n", text, end - start, aim, (end - start > aim ? ", MISSED" : "")}'
+# check_time TEXT START END LIMIT-SECONDS
+check_time() {
+  local ms=$(($3 - $2))
+  echo "measured: $1 after $ms ms"
+  holds_now "$1 within $4 s" test "$ms" -le $(($4 * 1000))
 }
-now() { date +%s.%N; }
+now() { date +%s%3N; }
 
 # call_api SERVER PATH CURL-FLAGS...: curl starts much faster than kubectl.
 call_api() { curl -fsS --max-time 30 --cacert s1/pki/kubernetes-ca.crt --cert s1/pki/admin.pem "${@:3}" "$(url_of "$1")/$2"; }
@@ -37,7 +38,7 @@ measure_start() {
   began=$(now)
   start_servers "${servers[@]}"
   for server in "${servers[@]}"; do holds "$server is ready" call_api "$server" readyz; done
-  report_time "three servers are ready" "$began" "$(now)" 30
+  check_time "three servers are ready" "$began" "$(now)" 30
   sleep $idle_seconds
   for server in "${servers[@]}"; do
     on "$server" cat "/proc/$(on "$server" cat /run/launched.pid)/status" | awk -v server="$server" '{mib[$1] = $2 / 1024}
@@ -62,8 +63,8 @@ measure_power_cut() {
   done
   for writer in "${writers[@]}"; do wait "$writer"; done
   ended=$(time_of_success has_scheduled_pod "$server")
-  report_time "both other servers have acknowledged a write" "$began" "$(sort -n written | tail -n 1)" 3
-  report_time "the controllers have created and scheduled a pod" "$began" "$ended" 10
+  check_time "both other servers have acknowledged a write" "$began" "$(sort -n written | tail -n 1)" 3
+  check_time "the controllers have created and scheduled a pod" "$began" "$ended" 10
   sleep $node_grace_seconds
   holds "the pod runs" kubectl rollout status deployment/late --timeout=20s
   check_requests "pods reach the API and their Services" "${workers[@]}"
