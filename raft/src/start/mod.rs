@@ -14,7 +14,7 @@ mod vote_check;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
-use futures::future::{FutureExt as _, join_all};
+use futures::future::{BoxFuture, FutureExt as _, join_all};
 use openraft::SnapshotPolicy;
 use openraft::async_runtime::WatchReceiver as _;
 use raft_proto::peer;
@@ -73,9 +73,7 @@ impl Consensus {
             RuntimeChoice::Dedicated => Some(RaftThread::start()?),
             RuntimeChoice::Caller { .. } => None,
         };
-        let seed = config.seed;
-        // Without the box, the futures of callers exceed the compiler's limit on nested types.
-        let starting = Runtime::scope(seed, start_in_scope(config, parts)).boxed();
+        let starting = start_boxed(config, parts);
         let started = match &thread {
             Some(thread) => {
                 let started = thread.handle().spawn(starting).await;
@@ -96,6 +94,15 @@ impl Consensus {
             }
         }
     }
+}
+
+/// Boxes the start outside of any `async fn`. The body of an `async fn` is compiled in each crate
+/// that awaits it, and this future contains openraft's whole core.
+fn start_boxed(
+    config: MemberConfig,
+    parts: ConsensusParts,
+) -> BoxFuture<'static, Result<(Consensus, Reader), StartError>> {
+    Runtime::scope(config.seed, start_in_scope(config, parts)).boxed()
 }
 
 async fn start_in_scope(
