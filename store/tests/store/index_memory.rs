@@ -6,6 +6,8 @@
 use store::RowRevision;
 use store::index::{At, KeyIndex};
 
+use crate::support::process::run_in_own_process;
+
 const KEYS: u64 = 1_000_000;
 const KEY_BYTES: u64 = 48;
 /// The memory budget per key, including the key's own bytes. The measured cost is about 62 bytes,
@@ -27,6 +29,10 @@ fn resident_bytes() -> u64 {
 
 #[test]
 fn index_of_a_million_keys_stays_within_the_memory_budget() {
+    run_in_own_process(fill_and_measure_index);
+}
+
+fn fill_and_measure_index() {
     assert_eq!(key(1).len() as u64, KEY_BYTES);
     let before = resident_bytes();
     let mut index = KeyIndex::new();

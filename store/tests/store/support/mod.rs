@@ -1,9 +1,10 @@
 //! Test support shared by this crate and `store/rocks`: a pair of stores that receive the same
 //! entries, a reference model, random requests, and the golden script language.
-#![expect(dead_code, unreachable_pub, reason = "each test program uses a part of it")]
+#![allow(dead_code, unreachable_pub, reason = "each of the two crates uses a part of it")]
 
 pub mod check;
 pub mod model;
+pub mod process;
 pub mod requests;
 pub mod script;
 pub mod script_arguments;
