@@ -224,15 +224,11 @@ impl Registry {
         options: &DeleteOptions,
         list: &ListOptions,
     ) -> Result<ListPage, Status> {
-        let resource = &*target.resource;
         let listed = self.list(context, target, list).await?;
         let context = &RequestContext { omits_name: true, ..context.clone() };
         let mut has_deleted = false;
         // Compat: the objects are deleted sequentially, in list order.
         for item in &listed.items {
-            if item.read_error().is_some() {
-                continue;
-            }
             // Compat: if the request has an empty namespace, each listed object is looked up in
             // that empty namespace.
             let namespace = item.namespace().filter(|_| !target.lacks_namespace());
@@ -251,10 +247,6 @@ impl Registry {
             }
             // Yield explicitly, because a dry run might never wait for the store.
             tokio::task::yield_now().await;
-        }
-        // An unreadable object may have finalizers, so it can only be deleted by name.
-        if list.label_selector.is_empty() && list.field_selector.is_empty() {
-            self.check_readable(resource, target.scope(), None)?;
         }
         Ok(listed)
     }

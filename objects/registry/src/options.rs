@@ -123,8 +123,6 @@ pub struct ListOptions {
     pub continue_token: String,
     /// Whether a watch starts by sending the existing objects.
     pub send_initial_events: Option<bool>,
-    /// Whether the client receives only metadata, as the garbage collector does.
-    pub is_metadata_only: bool,
 }
 
 fn first<'a>(query: &'a Query, name: &str) -> Option<&'a str> {
@@ -355,7 +353,6 @@ impl ListOptions {
             limit: integer(query, "limit")?.unwrap_or(0),
             continue_token: text(query, "continue"),
             send_initial_events: flag(query, "sendInitialEvents"),
-            is_metadata_only: false,
         };
         let mut errors = FieldErrors::new();
         if options.watch {

@@ -67,7 +67,6 @@ impl Registry {
         let query = ListQuery {
             namespace: scope.namespace.clone(),
             name: scope.name.clone(),
-            with_placeholders: options.is_metadata_only,
             resource_version: non_empty(&options.resource_version),
             resource_version_match: match options.resource_version_match.as_str() {
                 "Exact" => Some(Match::Exact),
@@ -110,7 +109,6 @@ impl Registry {
             name: scope.name,
             resource_version: Some(options.resource_version.clone()).filter(|s| !s.is_empty()),
             send_initial_events: options.send_initial_events,
-            with_placeholders: options.is_metadata_only,
             bookmarks: options.allow_watch_bookmarks,
             timeout: Some(Duration::from_secs(seconds)),
             selection: scope.selection,

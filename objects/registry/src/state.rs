@@ -137,11 +137,7 @@ impl Registry {
     ///
     /// *Errors*: the list fails, or one of the objects is unreadable.
     pub async fn list_latest(&self, resource: (&str, &str, &str)) -> Result<Vec<Value>, Status> {
-        let all = self.list_values(resource, ListQuery::default()).await?;
-        if let Some(served) = self.resource(resource.0, resource.1, resource.2) {
-            self.check_readable(&served, None, None)?;
-        }
-        Ok(all)
+        self.list_values(resource, ListQuery::default()).await
     }
 
     async fn list_values(

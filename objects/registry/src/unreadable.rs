@@ -1,7 +1,7 @@
 //! Handling of stored objects that cannot be decrypted or decoded.
 //!
-//! A request for such an object fails with an error that names the object. The cache decides
-//! whether a request for a collection fails too, or skips the object.
+//! A request for such an object fails with an error that names the object. The cache fails the
+//! requests for collections that could include it.
 
 use api_base::access::action::{ActedOn, Action};
 use api_base::status::{Details, Status, success};
@@ -14,13 +14,11 @@ use super::{Registry, errors};
 
 /// The verb that Kubernetes requires for deleting an object without reading it.
 const UNSAFE_DELETE: &str = "unsafe-delete-ignore-read-errors";
-/// The maximum number of unreadable objects that one list response warns about.
-const WARNINGS_MAX: usize = 10;
 
 impl Registry {
     /// Returns an error if the resource has an unreadable object. `namespace` and `name`, if given,
     /// limit the check.
-    pub fn check_readable(
+    pub(super) fn check_readable(
         &self,
         resource: &ServedResource,
         namespace: Option<&str>,
@@ -32,20 +30,6 @@ impl Registry {
             Some(error) => Err(errors::from_cache_error(resource, "get", error.clone().into())),
             None => Ok(()),
         }
-    }
-
-    /// Adds warnings that name the unreadable objects that are missing from a list response.
-    pub(super) fn warn_about_unreadable(&self, context: &RequestContext, target: &Target) {
-        let resource = &target.resource;
-        let unreadable = self.cache(resource).unreadable(target.scope());
-        let warnings = unreadable.iter().take(WARNINGS_MAX).map(|object| {
-            format!(
-                "{} {:?} cannot be read from the store, and is left out",
-                resource.kind(),
-                object.relative_key()
-            )
-        });
-        context.warnings.add(&warnings.collect::<Vec<_>>());
     }
 
     /// Deletes the target if it is unreadable, and returns `None` otherwise. Finalizers and

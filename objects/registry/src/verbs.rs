@@ -56,18 +56,11 @@ impl Registry {
     /// Handles a GET of a collection. A name in the target restricts the list to that object.
     pub async fn list(
         &self,
-        context: &RequestContext,
+        _context: &RequestContext,
         target: &Target,
         options: &ListOptions,
     ) -> Result<ListPage, Status> {
-        let listed = target.resource.behaviour.list(self, target, options).await?;
-        // Do not name unreadable objects under a field selector, because the user may be authorized
-        // only for the selected objects.
-        if options.field_selector.is_empty() && target.name.is_empty() && !options.is_metadata_only
-        {
-            self.warn_about_unreadable(context, target);
-        }
-        Ok(listed)
+        target.resource.behaviour.list(self, target, options).await
     }
 
     /// Opens a watch on a collection.

@@ -116,8 +116,7 @@ async fn read_all(shared: &Arc<SharedCache>) -> Result<(CacheSnapshot, Revision)
 }
 
 fn decode(shared: &SharedCache, page: &[StoredValue]) -> Vec<Arc<Object>> {
-    let read =
-        |stored| shared.read_or_placeholder(stored, |relative_key| shared.cached(relative_key));
+    let read = |stored| shared.read_or_placeholder(stored);
     page.iter().filter_map(|it| read(it).inspect_err(log_unreadable).ok()).collect()
 }
 
@@ -263,8 +262,7 @@ fn apply(
         revision: change.revision,
         create_revision: change.revision,
     };
-    let object =
-        shared.read_or_placeholder(&stored, |relative_key| snapshot.get(relative_key).cloned());
+    let object = shared.read_or_placeholder(&stored);
     let object = object.inspect_err(log_unreadable).ok()?;
     object.read_error().into_iter().for_each(log_unreadable);
     let previous = snapshot.insert(Arc::clone(&object));

@@ -42,7 +42,6 @@ impl Cache {
         let query = WatchQuery {
             send_initial_events: Some(true),
             bookmarks: true,
-            with_placeholders: true,
             ..WatchQuery::default()
         };
         let (mut is_current, mut stale) = (false, None);

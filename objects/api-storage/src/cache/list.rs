@@ -39,7 +39,7 @@ struct ListSource {
 
 impl ListSource {
     fn new(state: &CacheState, snapshot: CacheSnapshot, revision: Revision) -> Self {
-        Self { snapshot, revision, is_indexed: state.blocking().next().is_none() }
+        Self { snapshot, revision, is_indexed: state.unreadable.is_empty() }
     }
 }
 
@@ -97,8 +97,7 @@ impl<'a> ListPlan<'a> {
 
     fn matches(&self, object: &Object) -> bool {
         let named = self.query.name.as_ref().is_none_or(|name| object.name() == name);
-        let is_visible = self.query.with_placeholders || !object.is_placeholder();
-        named && (object.blocks_reads() || (is_visible && self.query.selection.matches(object)))
+        named && (object.is_placeholder() || self.query.selection.matches(object))
     }
 
     fn selects_all(&self) -> bool {
@@ -215,7 +214,6 @@ async fn list_from_store(
         };
         revision = response.revision;
         let (mut seen, got) = (0, response.items.len());
-        let mut newest_damaged = None;
         // After a restore, an equal revision does not imply an equal object.
         let restores = *shared.restores.subscribe().borrow();
         let may_reuse = shared.with_state(|state| state.restores_seen == restores);
@@ -225,17 +223,9 @@ async fn list_from_store(
             }
             seen += 1;
             let Ok(object) = read_unless_cached(shared, stored, may_reuse) else { continue };
-            if object.is_placeholder() && !object.blocks_reads() {
-                newest_damaged = newest_damaged.max(Some(object.revision()));
-            }
             if plan.matches(&object) {
                 items.push(object);
             }
-        }
-        // The caller queries the cache for unreadable objects afterwards, so wait until the cache
-        // has seen these objects.
-        if let Some(newest) = newest_damaged {
-            shared.wait_for_revision(newest).await?;
         }
         let full = plan.limit != 0 && items.len() == plan.limit;
         if full || !response.more || got == 0 {
@@ -255,7 +245,7 @@ fn read_unless_cached(
     let key = shared.shape.relative_key_of(&stored.key).filter(|_| may_reuse);
     match key.and_then(|key| shared.cached(key)) {
         Some(it) if it.revision() == stored.revision && it.read_error().is_none() => Ok(it),
-        _ => shared.read_or_placeholder(stored, |relative_key| shared.cached(relative_key)),
+        _ => shared.read_or_placeholder(stored),
     }
 }
 

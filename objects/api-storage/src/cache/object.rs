@@ -126,17 +126,8 @@ pub struct ObjectError {
 pub(super) enum ReadFault {
     /// A server with another key may be able to read the value.
     Decryption,
-    /// A server with a newer definition, or of a newer release, may be able to read the value.
-    Conversion,
-    /// The value is damaged.
+    /// The value is damaged, or has a version that this server does not know.
     Decoding,
-}
-
-/// The reason why a cached object has only a name.
-#[derive(Clone)]
-struct Placeholder {
-    error: ObjectError,
-    blocks_reads: bool,
 }
 
 /// An API object in the form in which it is cached and sent to clients.
@@ -156,7 +147,8 @@ pub struct Object {
     labels: BTreeMap<String, String>,
     fields: SelectableFields,
     is_outdated: bool,
-    placeholder: Option<Box<Placeholder>>,
+    /// The reason why the object has only a name.
+    placeholder: Option<Box<ObjectError>>,
     /// One slot for each [`EncodedPart`]. The slots are boxed because most objects never need them.
     encoded: OnceLock<Box<[EncodedSlot; 2]>>,
 }
@@ -195,20 +187,15 @@ impl Object {
             return Err(fail(reason, ReadFault::Decryption));
         }
         let object = Self::parse(shape, relative_key, &stored.value, revision);
-        object.map(Arc::new).map_err(|error| match error {
-            InvalidObject::Version(_) => fail(error.to_string(), ReadFault::Conversion),
-            _ => fail(error.to_string(), ReadFault::Decoding),
-        })
+        object.map(Arc::new).map_err(|error| fail(error.to_string(), ReadFault::Decoding))
     }
 
-    /// Builds the placeholder that the cache keeps for an unreadable value. `last` is the entry
-    /// that the placeholder replaces.
+    /// Builds the placeholder that the cache keeps for an unreadable value.
     ///
     /// *Errors*: `error` itself, if the key cannot belong to an object.
     pub(super) fn placeholder(
         shape: &ObjectShape,
         error: ObjectError,
-        last: Option<&Object>,
     ) -> Result<Arc<Object>, ObjectError> {
         let placeholder = || {
             let relative_key = shape.relative_key_of(&error.key)?;
@@ -221,9 +208,7 @@ impl Object {
             Self::parse(&plain, relative_key, json.as_bytes(), error.revision).ok()
         };
         let Some(mut object) = placeholder() else { return Err(error) };
-        let blocks_reads = error.fault != ReadFault::Decoding
-            || last.is_some_and(|last| !last.is_placeholder() || last.blocks_reads());
-        object.placeholder = Some(Box::new(Placeholder { error, blocks_reads }));
+        object.placeholder = Some(Box::new(error));
         Ok(Arc::new(object))
     }
 
@@ -343,18 +328,12 @@ impl Object {
 
     /// Returns the read error if this object is a placeholder for an unreadable stored value.
     pub fn read_error(&self) -> Option<&ObjectError> {
-        self.placeholder.as_ref().map(|it| &it.error)
+        self.placeholder.as_deref()
     }
 
     /// Returns whether this object has only a name, because its stored value is unreadable.
     pub fn is_placeholder(&self) -> bool {
         self.placeholder.is_some()
-    }
-
-    /// Returns whether this is a placeholder for an object that clients may know, so that a list or
-    /// watch can neither send nor omit it.
-    pub(super) fn blocks_reads(&self) -> bool {
-        self.placeholder.as_ref().is_some_and(|it| it.blocks_reads)
     }
 
     /// Returns `metadata.labels`.

@@ -94,8 +94,6 @@ pub struct ListQuery {
     pub limit: usize,
     /// The `continue` parameter. `None` if unset or empty.
     pub continue_token: Option<String>,
-    /// Whether placeholders for unreadable objects are included.
-    pub with_placeholders: bool,
     /// The label and field filter.
     pub selection: Selection,
 }
@@ -126,8 +124,6 @@ pub struct WatchQuery {
     pub send_initial_events: Option<bool>,
     /// The `allowWatchBookmarks` parameter.
     pub bookmarks: bool,
-    /// Whether placeholders for unreadable objects are included.
-    pub with_placeholders: bool,
     /// The time after which the watch ends: `timeoutSeconds`, or a value chosen by the server.
     pub timeout: Option<Duration>,
     /// The label and field filter.

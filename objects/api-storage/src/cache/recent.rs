@@ -63,7 +63,7 @@ pub(super) struct Event {
 impl Event {
     /// Returns whether clients cannot be sent the object before or after the change.
     pub(super) fn blocks_reads(&self) -> bool {
-        self.previous.iter().chain([&self.object]).any(|it| it.blocks_reads())
+        self.previous.iter().chain([&self.object]).any(|it| it.is_placeholder())
     }
 
     pub(super) fn new(

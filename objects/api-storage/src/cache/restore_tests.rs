@@ -87,9 +87,15 @@ async fn consistent_list_detects_a_restore_while_watches_are_unavailable() {
 async fn reconnect_without_a_restore_keeps_watchers_open() {
     let storage = Breakable::new();
     storage.memory.create("/things/no-namespace", "{}".into(), None).await.expect("written");
-    storage.memory.create("/things/a/garbage", "?".into(), None).await.expect("written");
+    storage.memory.create("/things/b/garbage", "?".into(), None).await.expect("written");
+    storage.put("a/x", "web", "n").await;
     let cache = storage.cache().await;
-    let mut watcher = watch_from(&cache, storage.put("a/x", "web", "n").await).await;
+    let query = WatchQuery {
+        namespace: Some("a".to_owned()),
+        send_initial_events: Some(false),
+        ..Default::default()
+    };
+    let mut watcher = cache.watch(query).await.expect("opened");
     storage.reject_watches(true);
     storage.cut();
     let deleted = storage.delete("a/x").await;

@@ -177,7 +177,7 @@ impl SharedCache {
         for event in update.events {
             self.sleepers.lock().wake(&event, state.recent.end());
             if event.blocks_reads() {
-                // Invariant: the earlier snapshots have the same blocking placeholders.
+                // Invariant: the earlier snapshots have the same placeholders.
                 state.earlier.clear();
             }
             let object = &event.object;

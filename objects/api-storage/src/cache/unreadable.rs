@@ -1,9 +1,7 @@
 //! Handles stored values that cannot be decrypted, converted or decoded.
 //!
 //! The cache keeps a placeholder for such a value, which has only a name. A list or watch fails if
-//! it covers the placeholder of an object that clients may know: this server has read the object
-//! before, or another server may be able to read it. Any other placeholder stands for a damaged
-//! value, and only readers of metadata receive it.
+//! it covers a placeholder, because a client would take an omitted object for deleted.
 //!
 //! Invariants: one revision of an object never has two contents. No watcher sees an object as
 //! deleted because the object became unreadable.
@@ -42,18 +40,14 @@ impl Cache {
 }
 
 impl SharedCache {
-    /// Decodes a value, or builds its placeholder. `last` returns the earlier entry of a key.
+    /// Decodes a value, or builds its placeholder.
     ///
     /// *Errors*: the key cannot belong to an object of this resource.
     pub(super) fn read_or_placeholder(
         &self,
         stored: &StoredValue,
-        last: impl FnOnce(&str) -> Option<Arc<Object>>,
     ) -> Result<Arc<Object>, ObjectError> {
-        Object::read(&self.shape, stored).or_else(|error| {
-            let last = self.shape.relative_key_of(&stored.key).and_then(last);
-            Object::placeholder(&self.shape, error, last.as_deref())
-        })
+        Object::read(&self.shape, stored).or_else(|error| Object::placeholder(&self.shape, error))
     }
 
     /// Returns the currently cached object with the given relative key.
@@ -85,11 +79,6 @@ impl CacheState {
     pub(super) fn undecryptable(&self) -> impl Iterator<Item = &ObjectError> {
         undecryptable(self.unreadable.values())
     }
-
-    /// Returns the placeholders that fail the lists and watches which cover them.
-    pub(super) fn blocking(&self) -> impl Iterator<Item = &Arc<Object>> {
-        self.unreadable.values().filter(|it| it.blocks_reads())
-    }
 }
 
 fn undecryptable<'a>(
@@ -108,7 +97,7 @@ pub(super) fn require_readable(objects: Vec<Arc<Object>>) -> Result<Vec<Arc<Obje
 
 /// Returns the error that names the objects which fail a page of a list, if there are any.
 pub(super) fn find_page_error(items: &[Arc<Object>]) -> Option<CacheError> {
-    let first = items.iter().find(|it| it.blocks_reads())?.read_error()?;
+    let first = items.iter().find_map(|it| it.read_error())?;
     if first.fault != ReadFault::Decryption {
         return Some(first.clone().into());
     }

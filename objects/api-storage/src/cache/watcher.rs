@@ -97,7 +97,6 @@ pub struct Watcher {
     term: Option<FieldValue>,
     /// Set while the watcher skips the changes that lack `term`.
     sleeper: Option<Sleeper>,
-    with_placeholders: bool,
     audience: Audience,
     /// The queued events, which are sent before any other events.
     ready: VecDeque<WatchEvent>,
@@ -227,7 +226,6 @@ impl Watcher {
             sleeper: None,
             name: query.name.clone(),
             selection: query.selection.clone(),
-            with_placeholders: query.with_placeholders,
             audience,
             ready: VecDeque::new(),
             initial: None,
@@ -254,7 +252,8 @@ impl Watcher {
         if !state.ready {
             return Err(CacheError::NotReady);
         }
-        if self.audience == Audience::Client && state.blocking().any(|it| self.covers(it)) {
+        if self.audience == Audience::Client && state.unreadable.values().any(|it| self.covers(it))
+        {
             return Err(CacheError::Incomplete);
         }
         self.generation = state.generation;
@@ -404,9 +403,7 @@ impl Watcher {
     }
 
     fn selects(&self, object: &Object) -> bool {
-        self.covers(object)
-            && (self.with_placeholders || !object.is_placeholder())
-            && self.selection.matches(object)
+        self.covers(object) && self.selection.matches(object)
     }
 
     async fn wait(&mut self) {

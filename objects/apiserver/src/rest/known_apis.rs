@@ -123,7 +123,7 @@ async fn list_group(
     let group = group.to_owned();
     let selection =
         Selection::by(move |it| it.name().split_once('.').is_some_and(|(_, rest)| rest == group));
-    let query = ListQuery { selection, with_placeholders: true, ..ListQuery::default() };
+    let query = ListQuery { selection, ..ListQuery::default() };
     Ok(find_cache(registry, resource)?.list(query).await.map_err(|_| not_loaded())?.items)
 }
 
@@ -174,7 +174,7 @@ fn may_define(definition: &Object, version: Option<&str>, subresource: Option<&s
 fn may_extend(service: &Object, version: Option<&str>) -> bool {
     let value: Value = serde_json::from_slice(&service.json()).unwrap_or_default();
     version.is_none_or(|version| service.name().split('.').next() == Some(version))
-        && (service.is_placeholder() || !value["spec"]["service"].is_null())
+        && !value["spec"]["service"].is_null()
 }
 
 fn not_loaded() -> Status {

@@ -38,10 +38,6 @@ pub(crate) struct ResponseForm {
 }
 
 impl ResponseForm {
-    pub(crate) fn is_metadata_only(self) -> bool {
-        matches!(self.shape, ResponseShape::Metadata(_) | ResponseShape::MetadataList(_))
-    }
-
     /// Plain JSON, the fallback format.
     pub(crate) const PLAIN: ResponseForm =
         ResponseForm { encoding: Encoding::Json, shape: ResponseShape::Object, pretty: false };

@@ -119,8 +119,7 @@ impl ResourceRequest<'_> {
     }
 
     async fn list(&self, form: ResponseForm) -> Result<HttpResponse, Status> {
-        let mut options = ListOptions::from_query(self.info.query.pairs())?;
-        options.is_metadata_only = form.is_metadata_only();
+        let options = ListOptions::from_query(self.info.query.pairs())?;
         let selectors = options.label_selector.len() + options.field_selector.len();
         let listing = self.state.registry.list(&self.context, &self.target, &options);
         let listed = self.run(selectors, listing).await?;

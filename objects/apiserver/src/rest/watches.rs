@@ -46,8 +46,7 @@ pub(crate) async fn handle(
     let mut pairs = info.query.pairs().to_vec();
     // The legacy `/watch/` path requests a watch without the `watch` parameter.
     pairs.insert(0, ("watch".to_owned(), "true".to_owned()));
-    let mut options = ListOptions::from_query(&pairs)?;
-    options.is_metadata_only = form.is_metadata_only();
+    let options = ListOptions::from_query(&pairs)?;
     let media = match form.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
         _ => "application/json",

@@ -87,7 +87,8 @@ async fn unreadable_budget_stops_an_eviction() {
     let (storage, api, _) = Api::pair().await;
     create_pod_in_phase(&api, "Running").await;
     storage.create("/poddisruptionbudgets/default/b", "garbage".into(), None).await.expect("put");
-    assert_eq!(code_and_message(api.create("pods p eviction", named("p")).await).0, 500);
+    let (code, message) = code_and_message(api.create("pods p eviction", named("p")).await);
+    assert!(code == 429 && message.contains("cannot read"), "{message}");
 }
 
 #[tokio::test]

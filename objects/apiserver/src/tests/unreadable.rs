@@ -23,10 +23,6 @@ const DAMAGED: [&[u8]; 5] = [
     br#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"bad"},"data":{]}"#,
 ];
 
-fn metadata_only() -> ListOptions {
-    ListOptions { is_metadata_only: true, ..ListOptions::default() }
-}
-
 fn ignoring_read_errors() -> DeleteOptions {
     DeleteOptions { ignore_read_errors: true, ..DeleteOptions::default() }
 }
@@ -51,19 +47,17 @@ async fn next_event(watcher: &mut Watcher) -> String {
 }
 
 #[tokio::test]
-async fn damaged_object_can_only_be_deleted_and_does_not_hide_other_objects() {
+async fn a_value_that_was_damaged_before_the_start_fails_lists_until_it_is_deleted() {
     for value in DAMAGED {
-        let api = Api::new().await;
-        store(&api, BAD, value).await;
-        let mut watcher = watch(&api).await;
+        let storage = Arc::new(MemoryStorage::new());
+        storage.create(BAD, value.into(), None).await.expect("written");
+        let api = Api::with_storage(storage, 1);
+        api.create("namespaces", named("default")).await.expect("created");
         api.create("configmaps", named("good")).await.expect("created");
-        assert_eq!(next_event(&mut watcher).await, "added good");
-        assert_eq!(names(&api).await.expect("listed"), ["good"]);
-        assert!(api.context.warnings.all()[0].contains("\"default/bad\" cannot be read"));
-        assert_eq!(
-            api.list_names("configmaps", metadata_only()).await.expect("listed"),
-            ["bad", "good"]
-        );
+        assert_eq!(names(&api).await.expect_err("incomplete").code, 429);
+        let all = api.target("configmaps");
+        let watcher = api.registry.watch(&api.context, &all, &ListOptions::default()).await;
+        assert_eq!(watcher.expect_err("incomplete").code, 429);
         for outcome in [
             api.get("configmaps bad").await,
             api.update("configmaps bad", named("bad")).await,
@@ -73,8 +67,8 @@ async fn damaged_object_can_only_be_deleted_and_does_not_hide_other_objects() {
             let (code, message) = code_and_message(outcome);
             assert!(code == 500 && message.contains(BAD), "{message}");
         }
-        api.delete("configmaps bad", ignoring_read_errors()).await.expect("deleted");
-        assert_eq!(api.list_names("configmaps", metadata_only()).await.expect("listed"), ["good"]);
+        api.delete("configmaps bad", DeleteOptions::default()).await.expect("deleted");
+        assert_eq!(names(&api).await.expect("listed"), ["good"]);
     }
 }
 
@@ -94,13 +88,13 @@ async fn an_object_that_becomes_unreadable_is_reported_neither_as_deleted_nor_wi
 }
 
 #[tokio::test]
-async fn an_object_that_another_server_may_read_fails_only_the_lists_that_cover_it() {
-    for value in FOREIGN {
+async fn an_unreadable_object_fails_only_the_lists_that_cover_it() {
+    for value in FOREIGN.into_iter().chain(DAMAGED) {
         let api = Api::new().await;
         api.create("configmaps", named("good")).await.expect("created");
         store(&api, BAD, value).await;
         let by_label = ListOptions { label_selector: "a=b".to_owned(), ..ListOptions::default() };
-        for options in [ListOptions::default(), metadata_only(), by_label] {
+        for options in [ListOptions::default(), by_label] {
             let failure = api.list_names("configmaps", options).await.expect_err("incomplete");
             assert!(failure.code == 429 && !failure.message.contains(BAD), "{failure:?}");
         }
@@ -134,7 +128,7 @@ async fn only_a_privileged_deletion_by_name_removes_an_unreadable_object() {
     let (target, options) = (api.target("configmaps"), DeleteOptions::default());
     let list = ListOptions::default();
     let all = api.registry.delete_collection(&api.context, &target, &options, &list).await;
-    assert!(all.expect_err("one is left").message.contains(BAD));
+    assert_eq!(all.expect_err("incomplete").code, 429);
     let preconditions = Preconditions { uid: Some("u".to_owned()), ..Default::default() };
     let collected = DeleteOptions { preconditions, ..options.clone() };
     assert_eq!(code_and_message(api.delete("configmaps bad", collected).await).0, 500);
@@ -143,7 +137,7 @@ async fn only_a_privileged_deletion_by_name_removes_an_unreadable_object() {
     api.set_user(User::named("ann", "staff"));
     api.context.authorizers = Some(Arc::new(Authorizers::new(vec![Arc::new(AlwaysDeny)])));
     assert_eq!(code_and_message(api.delete("configmaps bad", options).await).0, 403);
-    assert_eq!(api.list_names("configmaps", metadata_only()).await.expect("listed"), ["bad"]);
+    assert_eq!(code_and_message(api.get("configmaps bad").await).0, 500);
 }
 
 fn encryption_config(names: &[&str]) -> EncryptionConfiguration {

@@ -123,3 +123,25 @@ async fn a_definition_can_be_deleted_after_the_webhook_for_its_objects_is_gone()
     server.request("DELETE", &definition, &[], "").await;
     server.get_until(&definition, |it| it.code == 404).await;
 }
+
+#[tokio::test]
+async fn a_server_starts_on_damaged_values_so_that_they_can_be_deleted() {
+    let damaged = [
+        ("/namespaces/bad", "/api/v1/namespaces"),
+        ("/pods/default/bad", "/api/v1/namespaces/default/pods"),
+        ("/services/specs/default/bad", "/api/v1/namespaces/default/services"),
+        ("/clusterroles/bad", "/apis/rbac.authorization.k8s.io/v1/clusterroles"),
+        ("/flowschemas/bad", "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas"),
+        ("/apiregistration.k8s.io/apiservices/bad", "/apis/apiregistration.k8s.io/v1/apiservices"),
+    ];
+    let storage = Arc::new(MemoryStorage::new());
+    for (key, _) in damaged {
+        storage.create(key, "garbage".into(), None).await.expect("written");
+    }
+    let server = TestServer::with_storage(storage, |_| {}).await;
+    for (_, path) in damaged {
+        assert_eq!(server.get(path).await.code, 429, "{path}");
+        server.request("DELETE", &format!("{path}/bad"), &[], "").await;
+        assert_eq!(server.get(path).await.code, 200, "{path}");
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use engram_controllers::access::certificates::cleaner;
 use engram_controllers::network::{EndpointSettings, endpoints};
-use engram_controllers::storage::{VolumeSettings, attachment, folders};
+use engram_controllers::storage::{VolumeSettings, attachment, folders, protection};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::api::core::v1::{
     Endpoints, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service,
@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::storage::v1::{CSIDriver, StorageClass, VolumeAttachment};
 use serde_json::json;
 
-use crate::server::{LONG_AGO, ScriptedServer, failure, object};
+use crate::server::{LIST_PODS, LONG_AGO, ScriptedServer, failure, object, with_metadata};
 
 /// Starts the attach/detach controller with a pod whose disk is attached to the node `a`.
 async fn attach_disk() -> ScriptedServer {
@@ -124,4 +124,24 @@ async fn the_volume_of_a_folder_stays_if_only_the_cache_lacks_its_node() {
     server.on("GET /api/v1/nodes", &[json!({"items": []})]);
     server.run_for(5).await;
     assert_eq!(server.sent("PUT")[0]["metadata"]["finalizers"], json!([]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_claim_stays_protected_while_a_pod_of_its_namespace_is_unreadable() {
+    // A server of 0.3.0 lists the name of such a pod.
+    for response in [failure(500), json!({"items": [{"metadata": {"name": "bad"}}]})] {
+        let server = ScriptedServer::new();
+        let claim = with_metadata(object("data", json!({})), "deletionTimestamp", LONG_AGO);
+        let claim = with_metadata(claim, "finalizers", ["kubernetes.io/pvc-protection"]);
+        server.cache::<PersistentVolumeClaim>(json!([claim]));
+        server.cache::<Pod>(json!([]));
+        server.on(LIST_PODS, &[response]);
+        tokio::spawn(protection::claims::run(server.context.clone()));
+        let is_released = || ["PUT", "PATCH"].iter().any(|method| !server.sent(method).is_empty());
+        server.run_for(5).await;
+        assert!(!is_released());
+        server.on(LIST_PODS, &[json!({"items": []})]);
+        server.run_for(60).await;
+        assert!(is_released());
+    }
 }

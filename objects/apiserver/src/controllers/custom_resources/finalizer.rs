@@ -29,6 +29,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// cleanup finalizer.
 pub(super) async fn finalize_definition(registry: Arc<Registry>, name: String, uid: String) {
     while let Err(status) = try_finalize(&registry, &name, &uid).await {
+        // Another API server may have removed the CRD. A policy can also deny a write with 404.
+        if status.reason == Reason::NotFound
+            && let Some(resource) = definitions_resource(&registry)
+            && let Ok(None) = get_terminating(&registry, &resource, &name, &uid).await
+        {
+            return;
+        }
         // Conflicts are expected: other API servers run the same cleanup and may be a step ahead.
         if status.reason != Reason::Conflict {
             tracing::warn!(
@@ -165,9 +172,9 @@ async fn delete_all(
             let mut listed =
                 registry.list(&system_context(), &all, &ListOptions::default()).await?.items;
             if listed.is_empty() {
-                return registry.check_readable(resource, None, None);
+                return Ok(());
             }
-            listed.retain(|item| item.read_error().is_none() && !is_deleting(&item.json()));
+            listed.retain(|item| !is_deleting(&item.json()));
             // Order: confirm the CRD after the list, which then has no object of a successor.
             get_terminating(registry, definitions, name, uid).await?.ok_or_else(start_over)?;
             delete_listed(registry, &all, &listed).await?;

@@ -148,8 +148,8 @@ impl ClaimProtection {
         failure.map_or(Ok(None), Err)
     }
 
-    /// Fails if the namespace has a pod that the server cannot decode. A normal list omits such a
-    /// pod, although it may use any claim. A metadata-only list includes the pod, without a UID.
+    /// Fails if the namespace has a pod that the server cannot decode. A server of 0.3.0 omits
+    /// such a pod from a normal list, and includes it without a UID in a list of metadata.
     async fn check_pods_readable(&self, namespace: &str) -> Result<(), Error> {
         let api = Api::<PartialObjectMeta<Pod>>::namespaced(self.client.clone(), namespace);
         let pods = api.list(&ListParams::default()).await?;

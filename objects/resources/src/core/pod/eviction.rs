@@ -156,8 +156,6 @@ impl Eviction<'_> {
             subresource: None,
         };
         let listed = registry.list(self.context, &budgets, &Default::default()).await?;
-        // The list omits an unreadable budget, which may cover the pod.
-        registry.check_readable(&resource, budgets.scope(), None)?;
         let mut matching = Vec::new();
         for item in &listed.items {
             let budget: Value = serde_json::from_slice(&item.json()).map_err(Status::internal)?;
