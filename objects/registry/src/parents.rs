@@ -21,8 +21,7 @@ use super::{Registry, errors, object};
 
 /// The maximum number of attempts to create an object whose parents keep changing.
 const ATTEMPTS_MAX: usize = 100;
-/// The time after which no further attempt starts. The object's quota has been charged, and the
-/// quota controller drops a charge whose object does not appear within 35 seconds.
+/// The time after which no further attempt starts.
 const ATTEMPTS_TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) const DEFINITION_TERMINATING: &str =
     "create not allowed while custom resource definition is terminating";
@@ -47,6 +46,7 @@ impl Registry {
             if attempt > 0 && Instant::now() >= deadline {
                 break;
             }
+            request.check_charge_deadline()?;
             match storage.create_if(key, bytes.clone(), resource.rule.ttl, &guards).await {
                 Ok(WriteOutcome::Changed { current: None, .. }) => {}
                 Ok(outcome) => return Ok(outcome),

@@ -14,12 +14,14 @@ mod client;
 mod limited;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use schema::Value;
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
 
 use self::batch::QuotaVerdict;
 use self::bill::Bill;
@@ -33,6 +35,9 @@ use self::client::{NamespaceQuotas, QUOTAS};
 /// The number of queues over which namespaces are hashed. Writes in the same queue charge their
 /// quotas in turn, so that they do not conflict repeatedly.
 const QUEUES: usize = 64;
+/// The time from the start of a charge within which the object's write must start. A store call
+/// ends after 10 seconds, and the quota controller drops a charge without an object after 35.
+const CHARGE_LIFETIME: Duration = Duration::from_secs(20);
 
 /// The ResourceQuota admission plugin.
 #[derive(Debug)]
@@ -105,12 +110,14 @@ impl Plugin for ResourceQuota {
         }
         let (bill, quotas) = (Arc::new(bill), self.client.in_namespace(namespace)?);
         let queue = Arc::clone(self.queue(namespace));
+        let deadline = Instant::now() + CHARGE_LIFETIME;
         let verdict = match request.dry_run {
             true => quotas.charge(&[bill], true).await?.pop().unwrap_or(Ok(Vec::new())),
             false => queue.charge(&quotas, bill).await?,
         };
         let paid = verdict.map_err(|denial| request.forbidden(object, denial))?;
         if !request.dry_run && !paid.is_empty() {
+            request.set_charge_deadline(deadline);
             request.add_rollback(Box::pin(async move {
                 // Acquiring cannot fail, because the semaphore is never closed.
                 let _turn = queue.turn.acquire().await;

@@ -160,3 +160,17 @@ async fn unknown_outcome_keeps_the_charge_and_admits_nothing() {
     assert_ends_request(&storage, "/configmaps/", LostWrite::NotDone, create()).await;
     assert_eq!(quota_usage(&api, "q").await, json!({"configmaps": "2"}));
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_write_starts_on_a_charge_that_a_recount_could_drop_before_it_ends() {
+    let (storage, api, _) = Api::pair().await;
+    create_quota(&api, "q", json!({"services": "5", "services.nodeports": "5"})).await;
+    api.create("services", service("a", "ClusterIP")).await.expect("it is created");
+    let delay = || tokio::time::advance(std::time::Duration::from_secs(26));
+    let create = api.create("services", service("b", "ClusterIP"));
+    let update = api.merge("services a", json!({"spec": {"type": "NodePort"}}));
+    let created = storage.interrupt("/resourcequotas/", create, delay()).await;
+    let updated = storage.interrupt("/resourcequotas/", update, delay()).await;
+    assert_eq!([created, updated].map(|it| code_and_message(it).0), [429, 429]);
+    assert_eq!(quota_usage(&api, "q").await, json!({"services": "1", "services.nodeports": "0"}));
+}

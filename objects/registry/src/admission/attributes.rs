@@ -6,6 +6,7 @@ use api_base::status::Status;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 use schema::Value;
+use tokio::time::Instant;
 
 use super::reinvocation::Reinvocation;
 use crate::object;
@@ -41,6 +42,7 @@ pub struct AdmissionAttributes<'a> {
     namespace: OnceLock<ParentObject>,
     reinvocation: Mutex<Reinvocation>,
     rollbacks: Mutex<Vec<BoxFuture<'static, ()>>>,
+    charge_deadline: Mutex<Option<Instant>>,
 }
 
 impl std::fmt::Debug for AdmissionAttributes<'_> {
@@ -57,8 +59,18 @@ impl<'a> AdmissionAttributes<'a> {
         old: Option<&'a Value>,
         dry_run: bool,
     ) -> Self {
-        let (namespace, reinvocation, rollbacks) = Default::default();
-        Self { context, target, operation, old, dry_run, namespace, reinvocation, rollbacks }
+        let (namespace, reinvocation, rollbacks, charge_deadline) = Default::default();
+        Self {
+            context,
+            target,
+            operation,
+            old,
+            dry_run,
+            namespace,
+            reinvocation,
+            rollbacks,
+            charge_deadline,
+        }
     }
 
     /// Returns the API group, the resource and the subresource. The subresource may be empty.
@@ -127,6 +139,19 @@ impl<'a> AdmissionAttributes<'a> {
     /// is known not to have been stored.
     pub fn add_rollback(&self, rollback: BoxFuture<'static, ()>) {
         self.rollbacks.lock().push(rollback);
+    }
+
+    /// Sets the time from which the object's quota charge is too old for a write to start.
+    pub fn set_charge_deadline(&self, deadline: Instant) {
+        *self.charge_deadline.lock() = Some(deadline);
+    }
+
+    /// Rejects the write with 429 if its quota charge could be dropped before the write ends.
+    pub(crate) fn check_charge_deadline(&self) -> Result<(), Status> {
+        if self.charge_deadline.lock().is_some_and(|deadline| Instant::now() >= deadline) {
+            return Err(Status::too_many_requests("the quota charge expired before the write", 1));
+        }
+        Ok(())
     }
 
     pub(super) fn take_rollbacks(&self) -> Vec<BoxFuture<'static, ()>> {
