@@ -51,6 +51,7 @@ mod stored;
 pub mod strict;
 pub mod system_objects;
 mod unreadable;
+mod unserved;
 pub mod update;
 mod validate;
 mod verbs;

@@ -18,7 +18,7 @@ use super::request::RequestContext;
 use super::served_resource::ServedResource;
 use super::state::Attempt;
 use super::write::{BuildObject, ObjectSource, UpdatePart, WriteSlot, WriteSpec, WrittenObject};
-use super::{Registry, create, fields, object, prepare, update};
+use super::{Registry, create, fields, object, prepare, unserved, update};
 
 impl WrittenObject {
     /// Returns the object as a later read would. This step can fail after the write has taken
@@ -159,6 +159,9 @@ impl Registry {
         object::to_stored(new);
         if let Some(old) = request.old {
             fields::keep_times(new, old);
+            if !spec.dry_run && unserved::finalizes_namespace(&spec.target.resource, new, old) {
+                self.delete_unserved(&spec.target.resource, old).await?;
+            }
         }
         loop {
             let stored = match slot {
@@ -170,7 +173,10 @@ impl Registry {
                     let created = self.create_under_parents(request, &key, new).await;
                     created.and_then(|outcome| write.handle_outcome(Ok(outcome)))
                 }
-                WriteSlot::Read(write) => update::store_update(spec, write, new).await,
+                WriteSlot::Read(write) => {
+                    request.check_charge_deadline()?;
+                    update::store_update(spec, write, new).await
+                }
             };
             // An object that is too large is stored without `managedFields`. Server-side apply
             // cannot use this fallback, because it needs them.
