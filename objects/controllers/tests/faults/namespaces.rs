@@ -98,3 +98,40 @@ async fn a_late_cleanup_writes_no_conditions_to_an_undeleted_namespace() {
     server.run_for(20).await;
     assert!(["PUT", "PATCH", "DELETE"].iter().all(|method| server.sent(method).is_empty()));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_changed_object_is_deleted_only_if_its_namespace_is_still_terminating() {
+    let undeleted = json!({"metadata": {"name": "n", "uid": "old"}});
+    for (namespace, versions) in [(undeleted, json!(["1"])), (terminating(), json!(["1", null]))] {
+        let server = start();
+        let conflict = json!({"status": "Failure", "code": 409, "reason": "Conflict"});
+        server.on(READ, &[terminating(), terminating(), namespace]);
+        server.on(SECRETS, &[json!({"items": [object("s", json!({}))]}), json!({"items": []})]);
+        server.on("DELETE /api/v1/namespaces/n/secrets", &[conflict, json!({})]);
+        server.run_for(20).await;
+        let sent = server.sent("DELETE");
+        let sent = sent.iter().map(|it| it["preconditions"]["resourceVersion"].clone());
+        assert_eq!(Value::from_iter(sent), versions);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejected_finalization_stays_in_the_conditions_until_it_succeeds() {
+    let server = start();
+    server.on(FINALIZE, &[json!({"status": "Failure", "code": 403, "message": "hats remain"})]);
+    let last_status = || {
+        let mut writes = server.sent("P").into_iter().map(|mut it| it["status"].take());
+        writes.rfind(Value::is_object).expect("a status")
+    };
+    server.run_for(6).await;
+    assert!(last_status().to_string().contains("hats remain"));
+    let mut reported = terminating();
+    reported["status"] = last_status();
+    reported["metadata"]["resourceVersion"] = json!("2");
+    server.cache::<Namespace>(json!([reported]));
+    server.run_for(20).await;
+    assert!(last_status().to_string().contains("hats remain"));
+    server.on(FINALIZE, &[terminating()]);
+    server.run_for(120).await;
+    assert!(!last_status().to_string().contains("hats remain"));
+}

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::NamespaceCondition;
+use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::contents::RemainingContents;
@@ -66,6 +66,12 @@ pub(super) fn compute(
         }
     }
     conditions
+}
+
+/// Returns whether a namespace reports that its last deletion pass failed.
+pub(super) fn has_content_failure(namespace: &Namespace) -> bool {
+    let mut conditions = namespace.status.iter().flat_map(|it| &it.conditions).flatten();
+    conditions.any(|it| it.type_ == "NamespaceDeletionContentFailure" && it.status == "True")
 }
 
 fn problem(type_: &str, remaining: &RemainingContents) -> Option<(&'static str, String)> {

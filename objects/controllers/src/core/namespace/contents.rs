@@ -8,7 +8,7 @@ use controller_runtime::api::discovery::{
     DiscoveredResources, Metadata, ResourceType, discover_all,
 };
 use controller_runtime::api::paths::field_equals;
-use controller_runtime::error::{Error, message_of, status_of};
+use controller_runtime::error::{Error, is_conflict, message_of, status_of};
 use controller_runtime::objects::ownership::is_being_deleted;
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -136,7 +136,8 @@ async fn try_delete_all(
         if read_terminating(client, namespace).await?.is_none() {
             return Err(Error::Behind(namespace.name_any()));
         }
-        let calls: Vec<_> = batch.iter().map(|it| delete_one(&api, resource, it)).collect();
+        let calls: Vec<_> =
+            batch.iter().map(|it| delete_listed(client, namespace, resource, it)).collect();
         let results = join_all(calls).await;
         let is_stuck = results.iter().all(Result::is_err);
         failure = failure.or(results.into_iter().find_map(Result::err));
@@ -148,10 +149,31 @@ async fn try_delete_all(
     Ok(api.list_metadata(&ListParams::default()).await?)
 }
 
+/// Deletes the listed version of an object. The UID alone would also match an undeleted object.
+async fn delete_listed(
+    client: &Client,
+    namespace: &Namespace,
+    resource: &ResourceType,
+    object: &ObjectMeta,
+) -> kube::Result<()> {
+    let api = resource.objects(client, &namespace.name_any());
+    let result = delete_one(&api, resource, object, object.resource_version.clone()).await;
+    // An object that keeps changing must not escape its deletion, so the second attempt names only
+    // the UID. An extension server may assign no UIDs.
+    if result.as_ref().is_err_and(is_conflict)
+        && object.uid.is_some()
+        && read_terminating(client, namespace).await?.is_some()
+    {
+        return delete_one(&api, resource, object, None).await;
+    }
+    result
+}
+
 async fn delete_one(
     api: &Api<Metadata>,
     resource: &ResourceType,
     object: &ObjectMeta,
+    resource_version: Option<String>,
 ) -> kube::Result<()> {
     let name = object.name.as_deref().unwrap_or_default();
     // If the object is unreadable, this read returns the cause. An object that now has a UID may
@@ -159,8 +181,6 @@ async fn delete_one(
     if object.uid.is_none() && api.get_opt(name).await?.is_none_or(|it| it.metadata.uid.is_some()) {
         return Ok(());
     }
-    // An extension server may assign no UIDs.
-    let resource_version = object.resource_version.clone().filter(|_| object.uid.is_none());
     let same_object = Preconditions { uid: object.uid.clone(), resource_version };
     let params = DeleteParams::background().preconditions(same_object);
     // Compat: admission and audit see `deletecollection`, as in Kubernetes. That verb also never

@@ -115,22 +115,31 @@ impl Namespaces {
         if contents::read_terminating(&self.client, &namespace).await?.is_none() {
             return Ok(None);
         }
-        let left = contents::delete(&self.client, &namespace).await;
+        let mut left = contents::delete(&self.client, &namespace).await;
         // The pass may have failed because the namespace was undeleted, which keeps its UID.
         if !left.errors.is_empty()
             && contents::read_terminating(&self.client, &namespace).await?.is_none()
         {
             return Ok(None);
         }
+        if left.is_empty() {
+            // The server rejects the finalization while it has objects that no client can list.
+            // Clearing that failure before each attempt would queue the namespace without end.
+            let has_failed = conditions::has_content_failure(&namespace);
+            if !has_failed {
+                self.write_conditions(&namespace, &left).await?;
+            }
+            match self.finalize(&namespace).await {
+                Ok(()) if has_failed => {}
+                Err(error) if !error.is_conflict() => left.errors.push(error.message()),
+                result => return result.map(|()| None),
+            }
+        }
         self.write_conditions(&namespace, &left).await?;
         if let Some(first) = left.errors.first() {
             return Err(Error::Object(format!("not all contents were deleted: {first}")));
         }
-        if left.is_empty() {
-            self.finalize(&namespace).await?;
-            return Ok(None);
-        }
-        Ok(Some(self.recheck_delay(&namespace)))
+        Ok((!left.is_empty()).then(|| self.recheck_delay(&namespace)))
     }
 
     /// Returns the delay before the next deletion pass, which grows the longer the namespace has
