@@ -22,6 +22,8 @@ use controller_runtime::health::Health;
 use controller_runtime::leader;
 use controller_runtime::metrics::MetricFamily;
 use credentials::handshake::certified_key;
+use credentials::issuer::KeyPair;
+use credentials::pem;
 use credentials::reload::{PairFiles, Reloading};
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -86,7 +88,7 @@ pub(crate) const HEALTH_FLAGS: &[Flag] = &[
 
 /// The `controllers` health check of an API server that runs in the same process as the
 /// controllers.
-pub struct ControllersCheck(pub(crate) Watchdog);
+pub struct ControllersCheck(pub Watchdog);
 
 impl HealthCheck for ControllersCheck {
     fn name(&self) -> &'static str {
@@ -111,6 +113,7 @@ impl HealthCheck for ControllersCheck {
     }
 }
 
+/// Describes the checks that fail. Returns `None` if all pass.
 pub fn describe_faults(
     checks: impl Iterator<Item = (String, Option<&'static str>)>,
 ) -> Option<String> {
@@ -147,7 +150,7 @@ struct HealthServer {
 impl HealthSettings {
     /// Reads the settings from the flags. *Errors*: a flag has an invalid value, or the certificate
     /// and the key are not a pair.
-    pub fn read(given: &GivenFlags, invoked_as: CalledAs) -> Result<Self> {
+    pub(crate) fn read(given: &GivenFlags, invoked_as: CalledAs) -> Result<Self> {
         let (default_address, default_port) = match invoked_as {
             CalledAs::Engram => (Ipv4Addr::LOCALHOST, CONTROLLERS_PORT),
             CalledAs::ControllerManager => (Ipv4Addr::UNSPECIFIED, CONTROLLERS_PORT),
@@ -191,14 +194,14 @@ impl HealthSettings {
     }
 
     /// Returns the pair of `--tls-cert-file`, if it is in use.
-    pub fn certificate(&self) -> Option<&Arc<Reloading<CertifiedKey>>> {
+    pub(crate) fn certificate(&self) -> Option<&Arc<Reloading<CertifiedKey>>> {
         self.certificate.as_ref()
     }
 
     /// Starts the server in the background. If `--secure-port` is not set and the default port is
     /// in use, for example by a second process on the same machine, the controllers run without the
     /// server.
-    pub async fn serve(
+    pub(crate) async fn serve(
         self,
         health: Health,
         certificates: Arc<CertificateExpiries>,
@@ -252,12 +255,9 @@ impl HealthSettings {
         let certificate: Arc<dyn ResolvesServerCert> = match self.certificate.clone() {
             Some(provided) => provided,
             None => {
-                let names = ["localhost", "127.0.0.1"].map(str::to_owned);
-                let generated = rcgen::generate_simple_self_signed(names)?;
-                let pair = certified_key(
-                    vec![generated.cert.der().clone()],
-                    &generated.signing_key.into(),
-                )?;
+                let key = KeyPair::generate()?;
+                let chain = pem::certificates(key.self_sign_localhost()?.as_bytes())?;
+                let pair = certified_key(chain, &pem::private_key(key.to_pem().as_bytes())?)?;
                 Arc::new(SingleCertAndKey::from(pair))
             }
         };
@@ -339,7 +339,11 @@ impl Diagnostics for HealthServer {
         let controllers = self.health.controller_faults().into_iter();
         checks.extend(controllers.map(|(name, fault)| (name, fault.map(Into::into))));
         if probe == "readyz" || (probe == "healthz" && self.invoked_as == CalledAs::Engram) {
-            let fault = describe_faults(self.health.watch_faults().into_iter());
+            let faults = match probe {
+                "readyz" => self.health.informer_faults(),
+                _ => self.health.watch_faults(),
+            };
+            let fault = describe_faults(faults.into_iter());
             checks.push(("watches".to_owned(), fault));
         }
         checks

@@ -36,6 +36,8 @@ struct ProcessHealth {
     controllers: Mutex<TaskTable>,
     /// The health of the shared informers, keyed by resource.
     watches: Mutex<TaskTable>,
+    /// The watches that single controllers keep on discovered resources.
+    private_watches: Mutex<Vec<Weak<TaskHealth>>>,
 }
 
 type TaskTable = BTreeMap<String, Arc<TaskHealth>>;
@@ -74,6 +76,18 @@ impl Health {
 
     /// Returns each resource that is watched, and the fault of its watch if it has one.
     pub fn watch_faults(&self) -> Vec<(String, Option<&'static str>)> {
+        let mut faults = BTreeMap::from_iter(self.informer_faults());
+        let private = self.0.private_watches.lock();
+        for watch in private.iter().filter_map(Weak::upgrade) {
+            let fault = faults.entry(watch.name.clone()).or_default();
+            *fault = fault.or(watch.watch_fault());
+        }
+        faults.into_iter().collect()
+    }
+
+    /// Returns the part of [`Self::watch_faults`] that concerns the shared informers. One broken
+    /// custom resource must not make the controllers unready.
+    pub fn informer_faults(&self) -> Vec<(String, Option<&'static str>)> {
         self.faults_in(&self.0.watches, |task| task.fault().or(task.watch_fault()))
     }
 
@@ -132,12 +146,22 @@ impl Health {
                 task.pools.lock().clear();
             }
         }
+        self.0.private_watches.lock().clear();
         self.0.is_leading.store(is_leading, Relaxed);
     }
 
     /// Returns the health record of a controller.
     pub fn controller(&self, name: &str) -> Arc<TaskHealth> {
         entry(&self.0.controllers, name)
+    }
+
+    pub(crate) fn add_private_watch(&self, resource: &str) -> Arc<TaskHealth> {
+        let name = resource.trim_end_matches('.').to_owned();
+        let watch = Arc::new(TaskHealth { name, ..TaskHealth::default() });
+        let mut watches = self.0.private_watches.lock();
+        watches.retain(|other| other.strong_count() > 0);
+        watches.push(Arc::downgrade(&watch));
+        watch
     }
 
     pub(crate) fn watch(&self, resource: &str) -> Arc<TaskHealth> {

@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::json::{elements, member, parse, parse_identity};
 use crate::api::{Api, ResourceEndpoint};
 use crate::error::status_of;
-use crate::health::{TaskHealth, WATCH_FAILS_AFTER, WorkerPool, supervise};
+use crate::health::{Health, TaskHealth, WATCH_FAILS_AFTER, WorkerPool, supervise};
 use crate::informer::backoff::{DELAY_MAX, WatchBackoff};
 
 /// The maximum backoff while the server is unreachable. It is short, because a retry costs the
@@ -61,12 +61,21 @@ pub enum Update<K> {
 
 /// Shows whether a watch has broken off and not yet recovered. Clones share the state.
 #[derive(Debug, Clone, Default)]
-pub struct WatchStatus(Arc<AtomicBool>);
+pub struct WatchStatus {
+    is_failing: Arc<AtomicBool>,
+    /// The record of a watch that runs in a controller's task, beside other watches.
+    record: Option<Arc<TaskHealth>>,
+}
 
 impl WatchStatus {
+    /// Creates a status whose lasting failure `health` reports until the last clone is dropped.
+    pub fn register(health: &Health, resource: &str) -> Self {
+        Self { record: Some(health.add_private_watch(resource)), ..Self::default() }
+    }
+
     /// Returns whether the watch is failing, in which case its handler misses changes.
     pub fn is_failing(&self) -> bool {
-        self.0.load(SeqCst)
+        self.is_failing.load(SeqCst)
     }
 }
 
@@ -158,14 +167,18 @@ pub(crate) async fn follow_with<K>(
             WatchEnd::Closed if began.elapsed() >= WATCH_MIN && reflector.revision.is_some() => {}
             // The server does not serve this kind, and a restart would not change that.
             WatchEnd::Failed(error) if status_of(error) == Some(404) => {
-                health.watch_failing_since.lock().take();
+                reflector.watch_record().watch_failing_since.lock().take();
             }
             _ => {
-                health.watch_failing_since.lock().get_or_insert_with(Instant::now);
+                reflector
+                    .watch_record()
+                    .watch_failing_since
+                    .lock()
+                    .get_or_insert_with(Instant::now);
             }
         }
         // Even a watch that has ended normally misses changes until it is open again.
-        if !reflector.status.0.swap(true, SeqCst) {
+        if !reflector.status.is_failing.swap(true, SeqCst) {
             unreported_since = Instant::now();
         }
         let delay_max = match end {
@@ -253,9 +266,13 @@ impl<K> Reflector<K> {
         }
     }
 
+    fn watch_record(&self) -> &TaskHealth {
+        self.status.record.as_ref().unwrap_or(&self.health)
+    }
+
     fn note_success(&self) {
-        self.status.0.store(false, SeqCst);
-        self.health.watch_failing_since.lock().take();
+        self.status.is_failing.store(false, SeqCst);
+        self.watch_record().watch_failing_since.lock().take();
     }
 
     fn pass_on(&mut self, update: Update<K>) {

@@ -166,3 +166,21 @@ async fn an_orphaning_ends_as_soon_as_discovery_drops_the_resource_that_blocked_
     server.run_for(3).await;
     assert_eq!(server.sent(PATCH_OWNER).len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_watch_of_a_custom_resource_is_reported_but_is_no_stall() {
+    let server = ScriptedServer::new();
+    let health = &server.context.health;
+    health.set_leading(true);
+    server.define_hats(true);
+    server.on("WATCH /apis/a.test/v1/hats", &[failure(500)]);
+    tokio::spawn(health.controller("collector").supervise(garbage::run(server.context.clone())));
+    server.run_for(130).await;
+    assert!(server.reports_watch("hats.a.test") && !server.reports_watch("secrets"));
+    let vital = [health.controller_faults(), health.informer_faults()].concat();
+    assert!(vital.iter().all(|(_, fault)| fault.is_none()), "{vital:?}");
+    server.define_hats(false);
+    server.on(DEFINITIONS, &[json!({"items": []})]);
+    server.run_for(60).await;
+    assert!(!server.reports_watch("hats.a.test"));
+}

@@ -143,3 +143,16 @@ async fn a_resource_that_cannot_be_listed_does_not_keep_the_later_leak_of_anothe
     }
     assert_eq!(server.sent("PUT")[0]["status"]["used"], json!({"pods": "1", "services": "1"}));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_watch_of_a_counted_resource_is_reported_until_the_resource_is_gone() {
+    let server = start().await;
+    server.define_hats(true);
+    let quota = object("hats", json!({"spec": {"hard": {"count/hats.a.test": "1"}}}));
+    server.cache::<ResourceQuota>(json!([quota]));
+    for (code, is_reported) in [(500, true), (404, false)] {
+        server.on("WATCH /apis/a.test/v1/hats", &[failure(code)]);
+        server.run_for(130).await;
+        assert_eq!(server.reports_watch("hats.a.test"), is_reported, "{code}");
+    }
+}

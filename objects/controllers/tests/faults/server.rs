@@ -88,6 +88,12 @@ impl ScriptedServer {
         self.cache::<K>(json!([object]));
     }
 
+    /// Returns whether the health checks report the watch of a resource as failing.
+    pub(crate) fn reports_watch(&self, resource: &str) -> bool {
+        let faults = self.context.health.watch_faults();
+        faults.iter().any(|(name, fault)| name == resource && fault.is_some())
+    }
+
     /// Lets the controllers run for some virtual time.
     pub(crate) async fn run_for(&self, seconds: impl Into<f64>) {
         let stopped = self.context.shutdown.cancelled();

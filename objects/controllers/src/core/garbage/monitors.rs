@@ -180,11 +180,12 @@ impl Monitors {
     ) -> WatchStatus {
         let api = resource.objects(&self.context.client, "");
         let collector = self.collector.clone();
+        let status = WatchStatus::register(&self.context.health, &resource.dotted());
         let apply = move |update: Update<Metadata>| {
             apply_update(&collector, &resource, &mut seen.lock(), update);
             done.send_replace(true);
         };
-        let (all, status) = (WatchParams::default(), WatchStatus::default());
+        let all = WatchParams::default();
         self.context.spawn(reflector::follow_with_status(api, all, stop, status.clone(), apply));
         status
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use controller_runtime::api::discovery::{Metadata, ResourceType, discover};
 use controller_runtime::context::Context;
 use controller_runtime::error::Error;
-use controller_runtime::informer::reflector::{self, Update};
+use controller_runtime::informer::reflector::{self, Update, WatchStatus};
 use controller_runtime::key::ObjectKey;
 use kube::api::{ListParams, WatchParams};
 use parking_lot::Mutex;
@@ -138,7 +138,9 @@ impl ObjectCounts {
         let (to, wake) = (names.clone(), self.wake.clone());
         let api = resource.objects(&self.context.client, "");
         let stop = self.context.shutdown.child_token();
-        let follow = reflector::follow(api, WatchParams::default(), stop.clone(), move |update| {
+        let status = WatchStatus::register(&self.context.health, &resource.dotted());
+        let all = WatchParams::default();
+        let follow = reflector::follow_with_status(api, all, stop.clone(), status, move |update| {
             let to_wake = to.lock().apply(update);
             match to_wake {
                 QuotasToWake::None => {}
