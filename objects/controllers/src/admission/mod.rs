@@ -164,3 +164,18 @@ fn warnings(
     }
     warnings
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn type_warnings_end_at_their_limit() {
+        let validations = vec![json!({"expression": "a".repeat(4096)}); 100];
+        let spec = serde_json::from_value(json!({"validations": validations})).unwrap();
+        let compiler = (KindName::new("", "v1", "Pod"), AdmissionCompiler::new(false));
+        let found = warnings(&spec, vec![compiler]);
+        let bytes: usize = found.iter().map(|it| it["warning"].as_str().unwrap().len()).sum();
+        assert_eq!(bytes, WARNINGS_BYTES_MAX);
+    }
+}

@@ -1,10 +1,10 @@
 //! Tests the controllers that own pods.
 
-use engram_controllers::apps::{daemonset, replicaset};
+use engram_controllers::apps::{daemonset, replicaset, statefulset};
 use engram_controllers::batch::{cronjob, job};
-use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, ReplicaSet};
+use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, ReplicaSet, StatefulSet};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use serde_json::{Value, json};
 
 use crate::server::{
@@ -256,4 +256,21 @@ async fn creations_that_keep_having_an_unknown_outcome_slow_down_to_one_a_minute
     server.cache::<ReplicaSet>(json!([owner()]));
     server.run_for(200).await;
     assert_eq!(server.sent(CREATE_POD).len(), 7, "after 0, 5, 15, 35, 75, 135 and 195 seconds");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stateful_set_reports_only_the_first_failures_of_its_claims() {
+    let server = start(json!([]));
+    let mut set = owner();
+    let template = |index| json!({"metadata": {"name": format!("c{index}")}});
+    set["spec"]["volumeClaimTemplates"] = (0..20).map(template).collect();
+    let claim = |index| object(&format!("c{index}-owner-0"), json!({}));
+    let claims = (0..20).map(|index| with_metadata(claim(index), "deletionTimestamp", LONG_AGO));
+    server.cache::<PersistentVolumeClaim>(claims.collect());
+    server.cache::<ControllerRevision>(json!([]));
+    server.store::<StatefulSet>("/apis/apps/v1/namespaces/n/statefulsets", &set);
+    tokio::spawn(statefulset::run(server.context.clone()));
+    server.run_for(1).await;
+    let message = server.sent("POST /api/v1/namespaces/n/events")[0]["message"].to_string();
+    assert_eq!(message.matches("-owner-0").count(), 8, "{message}");
 }
