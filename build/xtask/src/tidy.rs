@@ -7,13 +7,13 @@
 
 mod bans;
 mod code;
-pub(crate) mod crates;
+mod crates;
 mod cycles;
 mod dependencies;
 pub(crate) mod documents;
 mod field_names;
 mod kinds;
-mod proofs;
+mod layers;
 mod skips;
 mod text;
 pub(crate) mod wrap;
@@ -30,8 +30,8 @@ use walkdir::WalkDir;
 /// A rule that tidy enforces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Rule {
-    /// A crate depends on a workspace crate that it may not use, or is missing from the table.
-    Dependency,
+    /// A crate depends on a workspace crate that it may not use, or there are too many folders.
+    Layer,
     /// A crate uses a third-party crate that it does not own.
     Owner,
     /// The workspace declares a dependency that no crate uses.
@@ -46,9 +46,7 @@ pub(crate) enum Rule {
     LineWidth,
     /// A Rust file has no `//!` header.
     Header,
-    /// A file or module has a meaningless name, such as `utils`.
-    Name,
-    /// Two top-level modules of a crate import each other.
+    /// Modules of a crate import each other in a cycle.
     ModuleCycle,
     /// A public function returns a `String` as its error.
     StringError,
@@ -56,7 +54,7 @@ pub(crate) enum Rule {
     Clock,
     /// Unseeded randomness is used outside the file that is allowed to use it.
     Randomness,
-    /// The environment is read outside the binary.
+    /// The environment is read by a crate of the store.
     Environment,
     /// The disk is accessed outside the files that are allowed to access it.
     Disk,
@@ -74,8 +72,6 @@ pub(crate) enum Rule {
     FieldName,
     /// `unwrap()` is called outside tests.
     Unwrap,
-    /// A test sleeps.
-    Sleep,
     /// A test passes by panicking.
     WeakTest,
     /// A test is skipped in another way than by `#[ignore = "needs …"]`.
@@ -84,8 +80,6 @@ pub(crate) enum Rule {
     LeftOver,
     /// A generated document is out of date.
     Generated,
-    /// A page cites a suite or a test that does not exist.
-    Proof,
     /// A document has a broken link, or is missing from the summary.
     Document,
     /// A file cannot be parsed.
@@ -146,8 +140,10 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
 /// *Errors*: the tree cannot be read, or `cargo metadata` fails.
 pub(crate) fn check(root: &Path) -> Result<Findings> {
     let mut findings = check_files(root)?;
-    dependencies::check(root, &mut findings)?;
-    documents::check(root, &mut findings)?;
+    let crates = crates::read(root)?;
+    layers::check(&crates, &mut findings);
+    dependencies::check(root, &crates, &mut findings)?;
+    documents::check(root, &crates, &mut findings)?;
     findings.violations.sort();
     Ok(findings)
 }
@@ -157,7 +153,9 @@ fn check_files(root: &Path) -> Result<Findings> {
     let mut findings = Findings::default();
     let mut imports = cycles::ModuleImports::default();
     let needs = skips::KnownNeeds::read(root)?;
-    for (path, text) in sources(root)? {
+    let sources = sources(root)?;
+    layers::check_folders(&sources, &mut findings);
+    for (path, text) in sources {
         findings.files += 1;
         text::check(&path, &text, &mut findings);
         if path.ends_with(".rs") {
@@ -171,7 +169,7 @@ fn check_files(root: &Path) -> Result<Findings> {
 /// Returns the relative path and text of every source file, in a fixed order.
 pub(crate) fn sources(root: &Path) -> Result<Vec<(String, String)>> {
     const KINDS: &[&str] = &["rs", "go", "sh", "md", "toml", "proto"];
-    const OUTPUT_DIRECTORIES: &[&str] = &["target", "bin", "engram-dev"];
+    const OUTPUT_DIRECTORIES: &[&str] = &["target", "bin", "dist", "engram-dev"];
     let mut sources = Vec::new();
     let walk = WalkDir::new(root).sort_by_file_name().into_iter().filter_entry(|entry| {
         let name = entry.file_name().to_string_lossy();

@@ -5,15 +5,16 @@
 //! deterministically in one process. Every file listed here needs a stated reason.
 
 use super::Rule;
+use super::layers::API_CLIENTS;
 
 /// A family of paths that crates must not name.
 #[derive(Debug)]
 pub(crate) struct Ban {
     /// The rule that a violation is reported under.
     pub(crate) rule: Rule,
-    /// The crates to which the ban applies.
+    /// The folders of the crates to which the ban applies.
     pub(crate) crates: &'static [&'static str],
-    /// The banned paths. Each also bans every item below it.
+    /// The banned paths. Each also bans every item below it. A final `::` spares variables.
     pub(crate) paths: &'static [&'static str],
     /// The files of those crates that are exempt from the ban: the seams.
     pub(crate) seams: &'static [&'static str],
@@ -24,7 +25,16 @@ pub(crate) struct Ban {
 }
 
 /// Crates whose code runs inside a simulated member.
-const SIMULATED: &[&str] = &["proto", "store", "raft", "watch", "server", "follow", "sim"];
+const SIMULATED: &[&str] = &[
+    "proto/messages",
+    "proto/raft",
+    "store",
+    "raft",
+    "watch",
+    "server",
+    "server/follow",
+    "jepsen-like-tests/sim",
+];
 
 /// Every ban.
 pub(crate) const BANS: &[Ban] = &[
@@ -41,7 +51,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Clock,
-        crates: &["controller_runtime", "scheduler", "simulated_nodes", "controllers"],
+        crates: API_CLIENTS,
         paths: &["jiff::Timestamp::now", "jiff::Zoned::now"],
         seams: &["objects/controller-runtime/src/clock.rs"],
         allowed_in_tests: true,
@@ -67,16 +77,33 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Environment,
-        crates: &["proto", "store", "store_rocks", "raft", "raft_transport", "watch", "server"],
+        crates: &[
+            "proto/messages",
+            "proto/raft",
+            "store",
+            "store/rocks",
+            "raft",
+            "raft/transport",
+            "watch",
+            "server",
+        ],
         paths: &["std::env"],
         seams: &[],
         allowed_in_tests: true,
-        reason: "arguments and the environment are read in engram/ and passed on",
+        reason: "arguments and the environment are read by the commands and passed on",
     },
     Ban {
         rule: Rule::Disk,
-        crates: &["proto", "store", "raft", "raft_transport", "watch", "server"],
-        paths: &["std::fs", "tokio::fs"],
+        crates: &[
+            "proto/messages",
+            "proto/raft",
+            "store",
+            "raft",
+            "raft/transport",
+            "watch",
+            "server",
+        ],
+        paths: &["std::fs", "tokio::fs", "durable::"],
         // These files access the Raft log, the process statistics of the OS, the disk reserve, and
         // the keys, certificates and sockets in the configuration.
         seams: &[
@@ -92,7 +119,7 @@ pub(crate) const BANS: &[Ban] = &[
     },
     Ban {
         rule: Rule::Purity,
-        crates: &["proto", "store"],
+        crates: &["proto/messages", "proto/raft", "store"],
         paths: &["tokio", "std::thread", "std::net", "std::process", "futures", "rand"],
         seams: &[],
         allowed_in_tests: true,
@@ -109,14 +136,15 @@ pub(crate) const BANS: &[Ban] = &[
     Ban {
         rule: Rule::Exit,
         crates: &[
-            "proto",
+            "proto/messages",
+            "proto/raft",
             "store",
-            "store_rocks",
+            "store/rocks",
             "raft",
-            "raft_transport",
+            "raft/transport",
             "watch",
             "server",
-            "cluster_tools",
+            "cluster-tools/ctl",
         ],
         paths: &["std::process::exit", "std::process::abort"],
         seams: &[],

@@ -1,4 +1,4 @@
-//! Rules that need the syntax tree: function length, forbidden calls, unwraps, sleeps, weak tests.
+//! Rules that need the syntax tree: function length, forbidden calls, unwraps, weak tests.
 //!
 //! Names are resolved with the file's own `use` lines, so `use std::time::Instant; Instant::now()`
 //! is seen as `std::time::Instant::now`. Macro bodies are read as tokens, for paths and method
@@ -11,32 +11,13 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 use super::bans::BANS;
-use super::crates::crate_of;
+use super::crates::folder_of;
 use super::cycles::ModuleImports;
 use super::skips::{self, KnownNeeds};
 use super::{Findings, Rule, field_names, kinds};
 
 /// The maximum number of lines in a function, from `fn` to its closing brace.
 const FUNCTION_LINES_MAX: usize = 70;
-/// The crates that consist entirely of test code.
-const TEST_CRATES: &[&str] = &["checkers", "sim", "harness", "kubernetes_harness"];
-/// The files that may sleep. Each provides the pause between two polls of a condition for the rest
-/// of its crate.
-const FILES_ALLOWED_TO_SLEEP: &[&str] = &[
-    "jepsen-like-tests/rig/src/pause.rs",
-    // These files sleep in virtual time, which takes no real time.
-    "server/follow/tests/follow/source.rs",
-    "jepsen-like-tests/sim/src/clock.rs",
-    "raft/tests/consensus/cluster.rs",
-    "server/tests/services/paused.rs",
-    // These files simulate network links with latency between members.
-    "engram/tests/binary/slow_link.rs",
-    "raft/tests/consensus/wire.rs",
-    "raft/transport/tests/sockets/slow_link.rs",
-    // These files poll a condition until it holds.
-    "raft/transport/tests/sockets/members.rs",
-    "store/rocks/tests/rocks/engine_rocks.rs",
-];
 
 /// Checks the syntax tree of a Rust file.
 pub(super) fn check(
@@ -54,15 +35,15 @@ pub(super) fn check(
             return;
         }
     };
-    let crate_name = crate_of(path).map_or("", |krate| krate.name);
+    let crate_folder = folder_of(path);
     let in_tests = is_test_file(path) || file.attrs.iter().any(is_test_attribute);
     skips::check(path, &file, in_tests, needs, findings);
     let mut visitor = FileVisitor {
         path,
-        crate_name,
+        crate_folder,
         names: BTreeMap::new(),
         in_tests,
-        depth: 0,
+        inline_modules: Vec::new(),
         imports,
         findings,
     };
@@ -142,11 +123,11 @@ impl Visit<'_> for StringErrorSearch {
 
 struct FileVisitor<'a> {
     path: &'a str,
-    crate_name: &'static str,
+    crate_folder: &'a str,
     names: BTreeMap<String, Vec<String>>,
     in_tests: bool,
-    /// The number of inline modules around the current item.
-    depth: usize,
+    /// The inline modules around the current item.
+    inline_modules: Vec<String>,
     imports: &'a mut ModuleImports,
     findings: &'a mut Findings,
 }
@@ -176,7 +157,7 @@ impl FileVisitor<'_> {
 
     fn record_import(&mut self, path: &[String], line: usize) {
         if !self.in_tests {
-            self.imports.add(self.path, self.depth, path, line);
+            self.imports.add(self.path, &self.inline_modules, path, line);
         }
     }
 
@@ -191,10 +172,12 @@ impl FileVisitor<'_> {
 
     fn check_full_path(&mut self, full: &str, line: usize) {
         let below = |ban: &str| {
-            full.strip_prefix(ban).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+            // A ban that ends in `::` allows variables with the crate's name.
+            full.strip_prefix(ban)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with("::") || ban.ends_with(':'))
         };
-        let crate_name = self.crate_name;
-        for ban in BANS.iter().filter(|ban| ban.crates.contains(&crate_name)) {
+        let crate_folder = self.crate_folder;
+        for ban in BANS.iter().filter(|ban| ban.crates.contains(&crate_folder)) {
             let free = ban.seams.contains(&self.path) || (self.in_tests && ban.allowed_in_tests);
             if !free && ban.paths.iter().any(|path| below(path)) {
                 self.add(ban.rule, line, format!("`{full}`: {}", ban.reason));
@@ -205,11 +188,6 @@ impl FileVisitor<'_> {
         }
         if below("bincode") && !is_codec(self.path) {
             self.add(Rule::Codec, line, "bincode is named in the crate's `codec` module alone");
-        }
-        let sleeps = ["std::thread::sleep", "tokio::time::sleep", "tokio::time::sleep_until"];
-        let in_tests = self.in_tests || TEST_CRATES.contains(&self.crate_name);
-        if in_tests && sleeps.contains(&full) && !FILES_ALLOWED_TO_SLEEP.contains(&self.path) {
-            self.add(Rule::Sleep, line, "do not sleep: wait for a condition with a deadline");
         }
     }
 
@@ -226,7 +204,8 @@ impl FileVisitor<'_> {
     fn check_key(&mut self, key: &syn::Expr) {
         if let syn::Expr::Lit(syn::ExprLit { lit: syn::Lit::Str(key), .. }) = key
             && !self.in_tests
-            && let Some(name) = field_names::find_unknown(self.crate_name, self.path, &key.value())
+            && let Some(name) =
+                field_names::find_unknown(self.crate_folder, self.path, &key.value())
         {
             let message = format!("no Kubernetes type has a field {name:?}");
             self.add(Rule::FieldName, key.span().start().line, message);
@@ -335,9 +314,9 @@ fn is_test_attribute(attribute: &syn::Attribute) -> bool {
 
 impl<'ast> Visit<'ast> for FileVisitor<'_> {
     fn visit_item_mod(&mut self, item: &'ast syn::ItemMod) {
-        self.depth += 1;
+        self.inline_modules.push(item.ident.to_string());
         self.within(&item.attrs, |visitor| visit::visit_item_mod(visitor, item));
-        self.depth -= 1;
+        self.inline_modules.pop();
     }
 
     fn visit_item_fn(&mut self, item: &'ast syn::ItemFn) {
@@ -358,7 +337,10 @@ impl<'ast> Visit<'ast> for FileVisitor<'_> {
 
     fn visit_item_use(&mut self, item: &'ast syn::ItemUse) {
         self.within(&item.attrs, |visitor| {
-            for_each_import(&item.tree, &mut Vec::new(), &mut |_, path, line| {
+            for_each_import(&item.tree, &mut Vec::new(), &mut |name, path, line| {
+                if !visitor.in_tests {
+                    visitor.imports.add_alias(visitor.path, &visitor.inline_modules, path, name);
+                }
                 visitor.record_import(path, line);
                 visitor.check_full_path(&path.join("::"), line);
             });

@@ -1,434 +1,89 @@
-//! The crates of the workspace, and their dependencies on each other.
-//!
-//! Invariant: every dependency between workspace crates is listed here, so a new dependency
-//! changes this file and is seen in review. The tables in `docs/ARCHITECTURE.md` are generated
-//! from this file.
+//! The crates of the workspace, as `cargo metadata` describes them.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 /// A crate of the workspace.
-#[derive(Debug)]
-pub(crate) struct Crate {
-    /// The name other crates use in code (`store::Revision`).
-    pub(crate) name: &'static str,
-    /// The package's name.
-    pub(crate) package: &'static str,
+pub(super) struct Crate {
     /// The folder, from the root of the repository.
-    pub(crate) folder: &'static str,
-    /// A one-line description of the crate.
-    pub(crate) is: &'static str,
-    /// The workspace crates that this crate may use.
-    pub(crate) uses: &'static [&'static str],
-    /// The additional workspace crates that its tests may use.
-    pub(crate) tests_use: &'static [&'static str],
+    pub(super) folder: String,
+    package: String,
+    description: String,
+    pub(super) dependencies: Vec<Dependency>,
 }
 
-/// All crates of the workspace, lowest layer first.
-pub(crate) const CRATES: &[Crate] = &[
-    Crate {
-        name: "proto",
-        package: "engram-proto",
-        folder: "proto/messages",
-        is: "protobuf messages for the network, the log and the disk; etcd's error codes",
-        uses: &[],
-        tests_use: &[],
-    },
-    Crate {
-        name: "services",
-        package: "engram-services",
-        folder: "proto/services",
-        is: "the generated gRPC service traits and clients",
-        uses: &["proto"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "go_text",
-        package: "engram-go-text",
-        folder: "platform/go-text",
-        is: "base64, durations and quoted strings in the text forms of Go",
-        uses: &[],
-        tests_use: &[],
-    },
-    Crate {
-        name: "store",
-        package: "engram-store",
-        folder: "store",
-        is: "the deterministic state: applies a batch at a log id, serves reads at a revision",
-        uses: &["proto"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "store_rocks",
-        package: "engram-store-rocks",
-        folder: "store/rocks",
-        is: "the RocksDB engine under the store",
-        uses: &["store"],
-        tests_use: &["proto"],
-    },
-    Crate {
-        name: "bbolt",
-        package: "engram-bbolt",
-        folder: "store/bbolt",
-        is: "etcd's database file: bbolt's pages and buckets, read and written, and its rows",
-        uses: &["proto"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "archive",
-        package: "engram-archive",
-        folder: "store/archive",
-        is: "the backup archive: writes snapshots and changes, and reads any point in them",
-        uses: &["proto", "bbolt"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "follow",
-        package: "engram-follow",
-        folder: "server/follow",
-        is: "copies a running etcd, forwards calls to it, and switches roles with it",
-        uses: &["proto", "services", "store"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "etcd_wal",
-        package: "engram-etcd-wal",
-        folder: "store/wal",
-        is: "etcd's Raft log on disk: reads its files and converts its entries to commands",
-        uses: &["proto"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "raft",
-        package: "engram-raft",
-        folder: "raft",
-        is: "agrees on the order of commands, makes the log durable, feeds the store",
-        uses: &["proto", "store"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "raft_transport",
-        package: "engram-raft-transport",
-        folder: "raft/transport",
-        is: "the peer transport over tonic",
-        uses: &["proto", "services", "raft"],
-        tests_use: &["store"],
-    },
-    Crate {
-        name: "watch",
-        package: "engram-watch",
-        folder: "watch",
-        is: "turns applied events into ordered, gap-free streams for watchers",
-        uses: &["proto", "store"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "accept",
-        package: "engram-accept",
-        folder: "platform/accept",
-        is: "the accept loop of the servers, with its limit on open connections",
-        uses: &[],
-        tests_use: &[],
-    },
-    Crate {
-        name: "usage",
-        package: "engram-usage",
-        folder: "platform/usage",
-        is: "counts a server's recent load by client and target, in bounded memory",
-        uses: &["proto"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "server",
-        package: "engram-server",
-        folder: "server",
-        is: "a member's API: gRPC services, gateway, console, metrics, timers, configuration",
-        uses: &[
-            "go_text",
-            "proto",
-            "services",
-            "store",
-            "bbolt",
-            "raft",
-            "watch",
-            "accept",
-            "usage",
-            "credentials",
-            "archive",
-            "follow",
-        ],
-        tests_use: &[],
-    },
-    Crate {
-        name: "values",
-        package: "engram-values",
-        folder: "objects/values",
-        is: "the value languages of Kubernetes, for server and clients: quantities, times, selectors",
-        uses: &["go_text"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "cel_rules",
-        package: "engram-cel",
-        folder: "objects/cel",
-        is: "the expression language of rules and policies: checked, priced, evaluated on JSON",
-        uses: &["values"],
-        tests_use: &["rig"],
-    },
-    Crate {
-        name: "schema",
-        package: "engram-schema",
-        folder: "objects/schema",
-        is: "the schema of Kubernetes' kinds, and the codecs and patches that it drives",
-        uses: &["values"],
-        tests_use: &["rig"],
-    },
-    Crate {
-        name: "credentials",
-        package: "engram-credentials",
-        folder: "platform/credentials",
-        is: "keys, tokens and certificates: read, signed and checked",
-        uses: &["go_text"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "instrumentation",
-        package: "engram-instrumentation",
-        folder: "platform/instrumentation",
-        is: "metrics of the control plane: families, exposition formats, work queues",
-        uses: &[],
-        tests_use: &[],
-    },
-    Crate {
-        name: "api_base",
-        package: "engram-api-base",
-        folder: "objects/api-base",
-        is: "the building blocks of the API server: errors, validation, tables, access, outgoing calls",
-        uses: &["values", "cel_rules", "schema", "credentials", "instrumentation"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "api_storage",
-        package: "engram-api-storage",
-        folder: "objects/api-storage",
-        is: "Kubernetes objects in the etcd service: storage, encryption at rest, watch cache",
-        uses: &["values", "schema", "credentials", "proto", "services", "api_base"],
-        tests_use: &["rig"],
-    },
-    Crate {
-        name: "registry",
-        package: "engram-registry",
-        folder: "objects/registry",
-        is: "the API verbs for any resource, and the stages of a write",
-        uses: &["values", "cel_rules", "schema", "api_base", "api_storage"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "resources",
-        package: "engram-resources",
-        folder: "objects/resources",
-        is: "the built-in kinds: defaults, validation, subresources, table columns",
-        uses: &[
-            "values",
-            "cel_rules",
-            "schema",
-            "credentials",
-            "api_base",
-            "api_storage",
-            "registry",
-        ],
-        tests_use: &[],
-    },
-    Crate {
-        name: "admission",
-        package: "engram-admission",
-        folder: "objects/admission",
-        is: "the admission plugins, including webhooks and policies",
-        uses: &[
-            "values",
-            "cel_rules",
-            "schema",
-            "credentials",
-            "api_base",
-            "api_storage",
-            "registry",
-            "resources",
-        ],
-        tests_use: &[],
-    },
-    Crate {
-        name: "apiserver",
-        package: "engram-apiserver",
-        folder: "objects/apiserver",
-        is: "the Kubernetes API over HTTPS: filters, handlers, aggregation, startup",
-        uses: &[
-            "values",
-            "cel_rules",
-            "schema",
-            "credentials",
-            "accept",
-            "usage",
-            "api_base",
-            "api_storage",
-            "registry",
-            "resources",
-            "admission",
-            "archive",
-        ],
-        tests_use: &[],
-    },
-    Crate {
-        name: "controller_runtime",
-        package: "engram-controller-runtime",
-        folder: "objects/controller-runtime",
-        is: "the API client, informers, work queues and leader election that controllers share",
-        uses: &["values", "credentials", "instrumentation"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "scheduler",
-        package: "engram-scheduler",
-        folder: "objects/scheduler",
-        is: "assigns pods to nodes",
-        uses: &["values", "cel_rules", "controller_runtime"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "simulated_nodes",
-        package: "engram-simulated-nodes",
-        folder: "objects/simulated-nodes",
-        is: "nodes that run pods without containers",
-        uses: &["values", "controller_runtime"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "controllers",
-        package: "engram-controllers",
-        folder: "objects/controllers",
-        is: "Kubernetes' controllers, and the manager that runs them and the two above",
-        uses: &[
-            "values",
-            "cel_rules",
-            "credentials",
-            "controller_runtime",
-            "scheduler",
-            "simulated_nodes",
-        ],
-        tests_use: &["rig"],
-    },
-    Crate {
-        name: "cluster_tools",
-        package: "engram-cluster-tools",
-        folder: "cluster-tools/ctl",
-        is: "`engram ctl`, `util` and `bench`",
-        uses: &[
-            "go_text",
-            "proto",
-            "services",
-            "store",
-            "bbolt",
-            "etcd_wal",
-            "raft",
-            "credentials",
-            "archive",
-            "follow",
-        ],
-        tests_use: &[],
-    },
-    Crate {
-        name: "engram",
-        package: "engram",
-        folder: "engram",
-        is: "the one binary: picks engine, runtime and transport, and wires them",
-        uses: &[
-            "go_text",
-            "proto",
-            "services",
-            "store",
-            "store_rocks",
-            "bbolt",
-            "raft",
-            "raft_transport",
-            "watch",
-            "accept",
-            "server",
-            "schema",
-            "api_storage",
-            "admission",
-            "apiserver",
-            "controller_runtime",
-            "scheduler",
-            "controllers",
-            "credentials",
-            "cluster_tools",
-            "archive",
-        ],
-        tests_use: &["rig", "kubernetes_harness"],
-    },
-    Crate {
-        name: "rig",
-        package: "engram-rig",
-        folder: "jepsen-like-tests/rig",
-        is: "finds the programs that tests drive, starts and stops them",
-        uses: &[],
-        tests_use: &[],
-    },
-    Crate {
-        name: "checkers",
-        package: "engram-checkers",
-        folder: "jepsen-like-tests/checkers",
-        is: "checks client and watch histories: linearizability, revisions, gap-free watches",
-        uses: &[],
-        tests_use: &[],
-    },
-    Crate {
-        name: "sim",
-        package: "engram-sim",
-        folder: "jepsen-like-tests/sim",
-        is: "breaks a whole cluster from inside one seeded process",
-        uses: &["checkers", "proto", "services", "store", "raft", "watch", "server", "follow"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "harness",
-        package: "engram-harness",
-        folder: "jepsen-like-tests/store/harness",
-        is: "breaks clusters of real binaries from outside and checks their histories",
-        uses: &["rig", "checkers", "credentials", "proto", "services"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "kubernetes_harness",
-        package: "engram-kubernetes-harness",
-        folder: "jepsen-like-tests/kubernetes",
-        is: "compares the control plane with the real Kubernetes programs",
-        uses: &["rig", "schema", "credentials"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "fuzz",
-        package: "engram-fuzz",
-        folder: "jepsen-like-tests/store/fuzz",
-        is: "fuzzes the parsers of requests and files",
-        uses: &["rig", "proto", "store", "bbolt", "etcd_wal", "raft", "server"],
-        tests_use: &[],
-    },
-    Crate {
-        name: "xtask",
-        package: "xtask",
-        folder: "build/xtask",
-        is: "checks dependencies, the style limits and the generated files; runs the suites",
-        uses: &["rig"],
-        tests_use: &[],
-    },
-];
-
-/// Returns the innermost crate whose folder contains the file.
-pub(crate) fn crate_of(path: &str) -> Option<&'static Crate> {
-    CRATES
-        .iter()
-        .filter(|krate| path.strip_prefix(krate.folder).is_some_and(|rest| rest.starts_with('/')))
-        .max_by_key(|krate| krate.folder.len())
+/// A direct dependency of a crate.
+pub(super) struct Dependency {
+    /// The name that code uses (`store::Revision`).
+    pub(super) name: String,
+    pub(super) package: String,
+    /// The folder, unless this is a third-party crate.
+    pub(super) folder: Option<String>,
+    pub(super) is_for_tests: bool,
 }
 
-/// Returns the crate with this package name.
-pub(crate) fn crate_named(package: &str) -> Option<&'static Crate> {
-    CRATES.iter().find(|krate| krate.package == package)
+impl Crate {
+    pub(super) fn manifest(&self) -> String {
+        format!("{}/Cargo.toml", self.folder)
+    }
+}
+
+/// Returns the crates of the workspace at `root`, sorted by folder.
+pub(super) fn read(root: &Path) -> Result<Vec<Crate>> {
+    let metadata = run_cargo_metadata(root)?;
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let prefix = text(&metadata["workspace_root"]) + "/";
+    let folder = |path: &Value| {
+        Some(path.as_str()?.strip_prefix(&prefix)?.trim_end_matches("/Cargo.toml").to_owned())
+    };
+    let mut crates = Vec::new();
+    for package in metadata["packages"].as_array().context("cargo metadata has no packages")? {
+        let dependencies = package["dependencies"].as_array().into_iter().flatten();
+        let dependencies = dependencies.map(|it| Dependency {
+            name: it["rename"].as_str().map_or_else(|| text(&it["name"]), str::to_owned),
+            package: text(&it["name"]),
+            folder: folder(&it["path"]),
+            is_for_tests: it["kind"] == "dev",
+        });
+        crates.push(Crate {
+            folder: folder(&package["manifest_path"]).context("a crate is outside the tree")?,
+            package: text(&package["name"]),
+            description: text(&package["description"]),
+            dependencies: dependencies.collect(),
+        });
+    }
+    crates.sort_by(|one, other| one.folder.cmp(&other.folder));
+    Ok(crates)
+}
+
+fn run_cargo_metadata(root: &Path) -> Result<Value> {
+    let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let output = Command::new(cargo)
+        .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
+        .current_dir(root)
+        .output()
+        .context("running cargo metadata")?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "cargo metadata failed: {stderr}");
+    serde_json::from_slice(&output.stdout).context("reading cargo metadata")
+}
+
+/// Returns the folder of the crate that a source file belongs to. A build script belongs to none.
+pub(super) fn folder_of(path: &str) -> &str {
+    let ends = ["/src/", "/tests/", "/examples/", "/benches/"].map(|part| path.find(part));
+    &path[..ends.into_iter().flatten().min().unwrap_or(0)]
+}
+
+/// Renders the table of crates for `docs/ARCHITECTURE.md`.
+pub(super) fn table(crates: &[Crate]) -> String {
+    let mut table = String::from("| folder | crate | purpose |\n|---|---|---|\n");
+    for Crate { folder, package, description, .. } in crates {
+        let mut uses = crates.iter().flat_map(|it| &it.dependencies);
+        let name = uses.find(|it| it.package == *package).map_or(package, |it| &it.name);
+        table += &format!("| `{folder}/` | `{name}` | {description} |\n");
+    }
+    table
 }

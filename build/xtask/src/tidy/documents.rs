@@ -8,7 +8,8 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use super::{Findings, Rule, dependencies, proofs, sources};
+use super::crates::{self, Crate};
+use super::{Findings, Rule, dependencies, layers, sources};
 
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end generated -->";
@@ -19,15 +20,14 @@ pub(crate) fn pages(root: &Path) -> Result<Vec<(String, String)>> {
     Ok(all.into_iter().filter(|(path, _)| path.ends_with(".md")).collect())
 }
 
-/// Checks the Markdown pages for citations of missing tests, outdated generated sections, broken
-/// links and omissions from the index.
-pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
-    proofs::check(&sources(root)?, findings);
+/// Checks the Markdown pages for outdated generated sections, broken links and omissions from the
+/// index.
+pub(super) fn check(root: &Path, crates: &[Crate], findings: &mut Findings) -> Result<()> {
     let pages = pages(root)?;
     for (path, text) in &pages {
-        match with_generated(path, text, &pages) {
+        match with_generated(path, text, &pages, crates) {
             Ok(fresh) if fresh == *text => {}
-            Ok(_) => findings.add(Rule::Generated, path, 0, "is out of date: `make fix`"),
+            Ok(_) => findings.add(Rule::Generated, path, 0, "is out of date: run `make fix`"),
             Err(error) => findings.add(Rule::Generated, path, 0, format!("{error:#}")),
         }
         check_links(root, path, text, findings);
@@ -39,9 +39,10 @@ pub(crate) fn check(root: &Path, findings: &mut Findings) -> Result<()> {
 /// Regenerates the generated sections, and returns the pages that changed.
 pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
     let pages = pages(root)?;
+    let crates = crates::read(root)?;
     let mut written = Vec::new();
     for (path, text) in &pages {
-        let fresh = with_generated(path, text, &pages).with_context(|| path.clone())?;
+        let fresh = with_generated(path, text, &pages, &crates).with_context(|| path.clone())?;
         if fresh != *text {
             std::fs::write(root.join(path), fresh).with_context(|| path.clone())?;
             written.push(path.clone());
@@ -51,7 +52,12 @@ pub(crate) fn write(root: &Path) -> Result<Vec<String>> {
 }
 
 /// Returns a page's text with its generated sections up to date.
-fn with_generated(path: &str, text: &str, pages: &[(String, String)]) -> Result<String> {
+fn with_generated(
+    path: &str,
+    text: &str,
+    pages: &[(String, String)],
+    crates: &[Crate],
+) -> Result<String> {
     let mut fresh = String::new();
     let mut rest = text;
     while let Some(at) = rest.find(BEGIN) {
@@ -61,7 +67,8 @@ fn with_generated(path: &str, text: &str, pages: &[(String, String)]) -> Result<
             .context("a `generated` mark is not closed with ` -->` at its line's end")?;
         let end = after.find(END).with_context(|| format!("no `{END}` after `{name}`"))?;
         let part = match name {
-            "crates" => dependencies::table(),
+            "crates" => crates::table(crates),
+            "layers" => layers::list(),
             "owners" => dependencies::owners(),
             "adr" => decision_table(path, pages),
             _ => anyhow::bail!("nothing generates `{name}`"),

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use super::kinds::FACTS;
 
-const CRATES: &[&str] = &["admission", "registry", "resources"];
+const CRATES: &[&str] = &["objects/admission", "objects/registry", "objects/resources"];
 
 static FIELD_NAMES: LazyLock<HashSet<&str>> = LazyLock::new(|| {
     let fields = FACTS.lines().filter_map(|line| line.strip_prefix(' '));
@@ -22,9 +22,9 @@ pub(super) fn is_accessor(method: &syn::Ident) -> bool {
 }
 
 /// Returns the name in a key or a JSON pointer that no built-in type has as a field.
-pub(super) fn find_unknown<'a>(crate_name: &str, path: &str, key: &'a str) -> Option<&'a str> {
+pub(super) fn find_unknown<'a>(crate_folder: &str, path: &str, key: &'a str) -> Option<&'a str> {
     // The schema does not describe configuration files, nor the keys of labels and annotations.
-    if !CRATES.contains(&crate_name) || path.ends_with("/configuration.rs") || key.contains('.') {
+    if !CRATES.contains(&crate_folder) || path.ends_with("/configuration.rs") || key.contains('.') {
         return None;
     }
     let is_index = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit());

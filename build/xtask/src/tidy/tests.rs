@@ -4,7 +4,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
-use super::{Rule, check};
+use super::{Rule, bans, check, cycles, documents, layers};
 
 /// A rule, the file that breaks it, and that file's text.
 struct Seed {
@@ -44,9 +44,6 @@ fn write(root: &Path, path: &str, text: &str) {
     std::fs::write(path, text).expect("a temp file");
 }
 
-/// A compatibility page that cites tests as evidence.
-const PROVEN: &str = "docs/compatibility/proven.md";
-
 /// Creates a small workspace that violates no rule, with the crates proto, store and raft.
 fn clean_tree() -> TempDir {
     let tree = TempDir::new().expect("a temp folder");
@@ -61,9 +58,8 @@ fn clean_tree() -> TempDir {
         write(root, &format!("{folder}/src/lib.rs"), &file("fn nothing() {}"));
     }
     write(root, "store/src/upper.rs", &file("use crate::lower::Item;"));
-    let summary = "# Summary\n\n[A page](page.md)\n[Proven](compatibility/proven.md)\n";
+    let summary = "# Summary\n\n[A page](page.md)\n";
     write(root, "docs/SUMMARY.md", summary);
-    write(root, PROVEN, "| a row | same | `src/lib::nothing` |\n");
     write(root, "docs/page.md", "# A page\n\n[the summary](SUMMARY.md)\n");
     tree
 }
@@ -90,8 +86,7 @@ fn manifest_seeds() -> Vec<Seed> {
     let registry = "[dependencies]\nrocksdb = \"0.25\"";
     let unlinted = manifest("engram-store", "").replace("[lints]\nworkspace = true\n", "");
     vec![
-        seed(Rule::Dependency, "store/Cargo.toml", manifest("engram-store", upward)),
-        seed(Rule::Dependency, "store/Cargo.toml", manifest("engram-cupboard", "")),
+        seed(Rule::Layer, "store/Cargo.toml", manifest("engram-store", upward)),
         seed(Rule::Owner, "store/Cargo.toml", manifest("engram-store", registry)),
         seed(Rule::UnusedDependency, "Cargo.toml", workspace("left-pad = \"1\"")),
         seed(Rule::Lints, "store/Cargo.toml", unlinted),
@@ -104,7 +99,6 @@ fn text_seeds() -> Vec<Seed> {
         seed(Rule::FunctionLength, "store/src/a.rs", long(70)),
         seed(Rule::LineWidth, "store/src/a.rs", file(&format!("// {}", "x".repeat(98)))),
         seed(Rule::Header, "store/src/a.rs", "fn nothing() {}\n"),
-        seed(Rule::Name, "store/src/utils.rs", file("")),
         seed(Rule::LeftOver, "store/src/a.rs", left_over()),
         seed(Rule::LeftOver, "store/src/a.rs", file(&format!("fn a() {{ {}{}); }}", "todo", "!("))),
         seed(
@@ -113,8 +107,6 @@ fn text_seeds() -> Vec<Seed> {
             "<!-- generated: crates -->\n<!-- end generated -->\n",
         ),
         seed(Rule::Document, "docs/page.md", "[nowhere](nowhere.md)\n"),
-        seed(Rule::Proof, PROVEN, "| a row | `suite none` |\n"),
-        seed(Rule::Proof, PROVEN, "| a row | same | `store/src/lib::nothing_at_all` |\n"),
         seed(Rule::Document, "docs/unnamed.md", "# Not in the summary\n"),
         seed(Rule::ModuleCycle, "store/src/lower.rs", file("use crate::{other, upper::Item};")),
         seed(Rule::ModuleCycle, "store/src/lower/mod.rs", file("fn a() { super::upper::b(); }")),
@@ -130,7 +122,6 @@ fn text_seeds() -> Vec<Seed> {
 }
 
 fn code_seeds() -> Vec<Seed> {
-    let test = "#[cfg(test)]\nmod tests {\n";
     vec![
         seed(
             Rule::Clock,
@@ -145,6 +136,7 @@ fn code_seeds() -> Vec<Seed> {
         seed(Rule::Randomness, "raft/src/a.rs", file("fn a() -> u64 { rand::random() }")),
         seed(Rule::Environment, "raft/src/a.rs", file("use std::env;\nfn a() {}")),
         seed(Rule::Disk, "raft/src/a.rs", file("use std::{fs as disk, io};\nfn a() {}")),
+        seed(Rule::Disk, "raft/src/a.rs", file("fn a() { durable::replace(b, c); }")),
         seed(Rule::Purity, "store/src/a.rs", file("fn a() { std::thread::spawn(b); }")),
         seed(Rule::Purity, "store/src/a.rs", file("use tokio::sync::Mutex;")),
         seed(
@@ -164,11 +156,6 @@ fn code_seeds() -> Vec<Seed> {
         seed(Rule::FieldName, "objects/admission/src/a.rs", file(r#"fn a() { b["nmae"]; }"#)),
         seed(Rule::Unwrap, "raft/src/a.rs", file("fn a() { b.unwrap(); }")),
         seed(Rule::Unwrap, "raft/src/a.rs", file("fn a() { format!(\"{}\", b.unwrap()); }")),
-        seed(
-            Rule::Sleep,
-            "raft/src/a.rs",
-            file(&format!("{test}use std::thread;\nfn a() {{ thread::{}(b); }}\n}}", "sleep")),
-        ),
         seed(Rule::Skip, "raft/src/a.rs", file("#[test]\n#[ignore]\nfn a() {}")),
         seed(
             Rule::WeakTest,
@@ -209,7 +196,7 @@ fn allowed_code_that_resembles_a_violation_passes() {
     let tree = clean_tree();
     let innocent = "\
 /// The clock's `Instant::now` appears only in a comment, and so does `unwrap()`.
-fn a(b: Option<u8>) -> u8 { b.unwrap_or_default() }
+fn a(durable: Option<u8>) -> u8 { durable.unwrap_or_default() }
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
@@ -231,6 +218,107 @@ fn imports_in_tests_and_of_nested_modules_form_no_cycle() {
     write(tree.path(), "store/src/lower/a.rs", &file("use super::upper;"));
     write(tree.path(), "raft/src/lower.rs", &file("use crate::upper;"));
     assert_eq!(broken_rules(tree.path()), []);
+}
+
+#[test]
+fn cycles_are_found_at_the_length_and_depth_that_the_crate_forbids() {
+    let pair = "a: use crate::b; | b: use crate::a;";
+    let ring = "a: use crate::b; | b/x: use crate::c::C; | c: fn f() { super::a::f() }";
+    let diamond = "a: use crate::{b, c}; | b: use crate::d; | c: use crate::d;";
+    let nested = "m/a: use super::b; | m/b: use crate::m::c; | m/c/mod: use super::a;";
+    let exported = "lib: pub use a::A; | a: use crate::b; | b: use crate::A;";
+    let parent = "m: use crate::m::a::A; | m/a: use super::Shared;";
+    for (folder, files, expected) in [
+        ("store", ring, 1),
+        ("store", diamond, 0),
+        ("store", nested, 0),
+        ("cluster-tools/cluster", nested, 1),
+        ("cluster-tools/node", exported, 1),
+        ("cluster-tools/node", parent, 0),
+        ("objects/registry", pair, 1),
+        ("objects/registry", ring, 0),
+    ] {
+        let tree = clean_tree();
+        for (name, code) in files.split(" | ").filter_map(|it| it.split_once(": ")) {
+            write(tree.path(), &format!("{folder}/src/{name}.rs"), &file(code));
+        }
+        let found: Vec<_> =
+            check(tree.path()).unwrap().violations.iter().map(|it| it.rule).collect();
+        assert_eq!(found, vec![Rule::ModuleCycle; expected], "{folder}: {files}");
+    }
+}
+
+/// Creates a workspace in which each folder's crate uses the next. `test:` marks a dev-dependency.
+fn chain_of_crates(chain: &str) -> TempDir {
+    let tree = TempDir::new().unwrap();
+    let mut dependency = String::new();
+    let mut members = Vec::new();
+    for link in chain.rsplit(' ') {
+        let folder = link.trim_start_matches("test:");
+        let package = folder.replace('/', "-");
+        write(tree.path(), &format!("{folder}/Cargo.toml"), &manifest(&package, &dependency));
+        write(tree.path(), &format!("{folder}/src/lib.rs"), &file(""));
+        let table = if link == folder { "dependencies" } else { "dev-dependencies" };
+        let path = tree.path().canonicalize().unwrap().join(folder);
+        dependency = format!("[{table}]\nnext = {{ package = {package:?}, path = {path:?} }}");
+        members.push(folder);
+    }
+    let workspace = format!("[workspace]\nmembers = {members:?}\n[workspace.lints.rust]\n");
+    write(tree.path(), "Cargo.toml", &workspace);
+    tree
+}
+
+#[test]
+fn layer_rules_cover_new_crates_tests_and_indirect_dependencies() {
+    for (is_allowed, chain) in [
+        (true, "engram cluster-tools/new server raft store platform/new proto/new"),
+        (true, "objects/new store/archive store/bbolt proto/messages"),
+        (true, "objects/new platform/new test:proto/raft"),
+        (true, "objects/new test:jepsen-like-tests/rig proto/raft"),
+        (false, "engram jepsen-like-tests/rig"),
+        (false, "platform/new store"),
+        (false, "store/new objects/values"),
+        (false, "raft watch"),
+        (false, "watch test:raft"),
+        (false, "server/new objects/values"),
+        (false, "cluster-tools/member cluster-tools/new objects/values"),
+        (false, "objects/new store/archive store"),
+        (false, "objects/new proto/services proto/raft"),
+        (false, "objects/controllers objects/registry"),
+        (false, "jepsen-like-tests/store/harness jepsen-like-tests/sim server"),
+    ] {
+        let expected: &[Rule] = if is_allowed { &[] } else { &[Rule::Layer] };
+        assert_eq!(broken_rules(chain_of_crates(chain).path()), expected, "{chain}");
+    }
+}
+
+#[test]
+fn a_thirteenth_top_level_folder_is_rejected() {
+    let tree = chain_of_crates("a b c d e f g h i j k l");
+    assert_eq!(broken_rules(tree.path()), []);
+    write(tree.path(), "scripts/run.sh", "");
+    assert_eq!(broken_rules(tree.path()), [Rule::Layer]);
+}
+
+#[test]
+fn the_table_of_crates_is_generated_from_the_manifests() {
+    let tree = chain_of_crates("watch store");
+    let described = manifest("store", "").replace("[lints]", "description = 'Keys.'\n[lints]");
+    write(tree.path(), "store/Cargo.toml", &described);
+    write(tree.path(), "a.md", "<!-- generated: crates -->\n<!-- end generated -->\n");
+    assert_eq!(documents::write(tree.path()).unwrap(), ["a.md"]);
+    let page = std::fs::read_to_string(tree.path().join("a.md")).unwrap();
+    assert!(page.contains("| `store/` | `next` | Keys. |\n| `watch/` | `watch` |"), "{page}");
+}
+
+/// Moving a crate must not turn its rules off.
+#[test]
+fn the_folders_that_rules_name_exist() {
+    let layers = layers::RULES.iter().flat_map(|rule| [rule.crates, rule.may_use]);
+    let bans = bans::BANS.iter().map(|ban| ban.crates);
+    for folder in layers.chain(bans).chain([cycles::STRICT, cycles::LENIENT]).flatten() {
+        assert!(crate::workspace_root().join(folder).is_dir(), "{folder}");
+    }
 }
 
 #[test]

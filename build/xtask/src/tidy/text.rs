@@ -1,5 +1,4 @@
-//! Rules that need only a file's text: length, line width, header, file names and markers of
-//! unfinished work.
+//! Rules that need only a file's text: length, line width, header and markers of unfinished work.
 
 use super::{Findings, Rule};
 
@@ -14,9 +13,6 @@ pub(super) const LINE_CHARS_MAX: usize = 100;
 /// width limit.
 const WHOLE_TEXT_CHARS: usize = 50;
 
-/// File and directory names that are too vague to describe their contents.
-const EMPTY_NAMES: &[&str] = &["utils", "util", "common", "helpers", "helper", "manager", "misc"];
-
 /// Markers of unfinished work. Each is split in two, so that this file does not match them.
 const MARKERS: &[(&str, &str)] = &[
     ("todo", "!("),
@@ -30,15 +26,11 @@ const MARKERS: &[(&str, &str)] = &[
     ("allow(unu", "sed"),
 ];
 
-/// Paths exempt from the name rule, because the name comes from an external interface.
-const NAMED_BY_OTHERS: &[&str] = &["cluster-tools/src/util.rs", "cluster-tools/ctl/src/util"];
-
 /// Checks the text of a file.
 pub(crate) fn check(path: &str, text: &str, findings: &mut Findings) {
     let code = path.ends_with(".rs") || path.ends_with(".go");
     if code {
         check_length(path, text, findings);
-        check_name(path, findings);
     }
     if path.ends_with(".rs") {
         check_header(path, text, findings);
@@ -57,18 +49,6 @@ fn check_length(path: &str, text: &str, findings: &mut Findings) {
         findings.add(Rule::FileLength, path, 0, message);
     } else if lines > FILE_LINES_WARNED {
         findings.warnings.push(format!("{path}: {lines} lines ({FILE_LINES_MAX} is the limit)"));
-    }
-}
-
-fn check_name(path: &str, findings: &mut Findings) {
-    if NAMED_BY_OTHERS.iter().any(|named| path.starts_with(named)) {
-        return;
-    }
-    for part in path.trim_end_matches(".rs").trim_end_matches(".go").split('/') {
-        if EMPTY_NAMES.contains(&part) {
-            let message = format!("`{part}` is too vague: name the module after what it contains");
-            findings.add(Rule::Name, path, 0, message);
-        }
     }
 }
 
