@@ -39,7 +39,7 @@ def read_table(name: str) -> list[list[str]]:
 def find_module(name: str) -> Path:
     """Returns the folder with the source of a Go module."""
     command = ["go", "list", "-m", "-f", "{{.Dir}}", name]
-    return Path(subprocess.check_output(command, cwd=FOLDER.parent / "peers/kubernetes", text=True).strip())
+    return Path(subprocess.check_output(command, cwd=FOLDER.parents[1] / "rig/peers/kubernetes", text=True).strip())
 
 
 @functools.cache
