@@ -10,7 +10,7 @@ use controllers::storage::folders;
 use tokio::sync::mpsc;
 
 use super::containers;
-use super::enrolment::KUBECONFIG;
+use super::files::KUBECONFIG;
 use super::host::NodeHost;
 use super::network::NetworkKeeper;
 use super::routes::ClusterRanges;

@@ -14,11 +14,9 @@ use jiff::Timestamp;
 use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData as _};
 use serde_json::{Value, json};
 
+use super::files::{CLIENT_CERTIFICATE, SERVING_CERTIFICATE};
 use super::host::NodeHost;
 
-/// The links to the node's client and serving certificates, which the kubelet renews.
-pub(super) const CLIENT_CERTIFICATE: &str = "pki/kubelet-client-current.pem";
-pub(super) const SERVING_CERTIFICATE: &str = "pki/kubelet-server-current.pem";
 /// The certificate and the key from `CLIENT_CERTIFICATE` as separate files. Compat: Java's fabric8
 /// client cannot read a file that holds both.
 const CERTIFICATE_COPY: &str = "pki/node-client.crt";

@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 use system::service;
 
+use super::files::{OWNER_FILE, entries};
 use super::flags::HostFlags;
-use super::host::OWNER_FILE;
-use super::mounts::entries;
 
 const SLICE: &str = "kubepods.slice";
 

@@ -8,10 +8,10 @@ use anyhow::Result;
 use serde_json::json;
 
 use super::containers::SOCKET;
-use super::enrolment::KUBECONFIG;
+use super::files::KUBECONFIG;
 use super::host::NodeHost;
+use super::interfaces::DNS_ADDRESS;
 use super::kubelet_folder;
-use super::network::DNS_ADDRESS;
 
 const DOMAIN: &str = "cluster.local";
 

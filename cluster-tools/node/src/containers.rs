@@ -8,13 +8,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use credentials::digest::sha256_hex;
 use rustix::process::Signal;
 use serde_json::json;
-use system::RUN_FOLDER;
-use system::help;
+use system::{RUN_FOLDER, help};
 use tokio::net::UnixStream;
 
-use super::host::{NodeHost, OWNER_FILE, write_private};
+use super::files::{OWNER_FILE, entries};
+use super::host::{NodeHost, write_private};
 use super::programs;
-use super::runtime::snapshotter;
 use super::supervisor::send_signal;
 use super::versions::Version;
 
@@ -25,6 +24,8 @@ pub(super) const PAUSE_IMAGE: &str = "localhost/engram-pause:1";
 const SIGNALS: [(Signal, Duration); 2] =
     [(Signal::TERM, Duration::from_secs(10)), (Signal::KILL, Duration::from_secs(30))];
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The file system type that `statfs` reports for overlayfs (`OVERLAYFS_SUPER_MAGIC`).
+const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
 
 async fn ctr(args: &[&str]) -> Result<String> {
     programs::run(&[&["ctr", "--address", SOCKET, "--namespace", "k8s.io"], args].concat(), "")
@@ -107,7 +108,7 @@ pub(super) async fn ensure_pause_image(host: &NodeHost) -> Result<()> {
 pub(super) fn kill_idle_shims() {
     // A node in a container on this machine has a socket with the same path.
     let Ok(namespace) = fs::read_link("/proc/self/ns/mnt") else { return };
-    for process in super::mounts::entries(Path::new("/proc")) {
+    for process in entries(Path::new("/proc")) {
         let read = |name| fs::read_to_string(process.join(name)).unwrap_or_default();
         if let Some(pid) = process.file_name().and_then(|it| it.to_str()?.parse().ok())
             && read("comm") == "containerd-shim\n"
@@ -150,4 +151,13 @@ pub(super) async fn restart_all() -> Result<()> {
 fn list_running(table: &str) -> impl Iterator<Item = u32> {
     let rows = table.lines().filter(|row| !row.contains("STOPPED"));
     rows.filter_map(|row| row.split_whitespace().nth(1)?.parse().ok())
+}
+
+/// Returns the containerd snapshotter for storing image layers. Overlay mounts cannot be nested, so
+/// on overlayfs the layers are copied instead.
+pub(super) fn snapshotter(data_dir: &str) -> &'static str {
+    match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAYFS_MAGIC) {
+        true => "native",
+        false => "overlayfs",
+    }
 }

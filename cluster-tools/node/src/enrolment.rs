@@ -17,16 +17,13 @@ use serde_json::json;
 use system::help;
 use tokio_util::sync::CancellationToken;
 
-use super::certificates::{self, CLIENT_CERTIFICATE, CertificateFault};
+use super::certificates::{self, CertificateFault};
+use super::files::{DIRECT_KUBECONFIG, has_joined};
 use super::flags::HostFlags;
 use super::host::{self, NodeHost};
 use super::link::{ClusterLink, KnownServers};
 use super::versions;
 
-/// The kubeconfig with which kube-proxy, CoreDNS and this process use the node's balancer.
-pub(super) const KUBECONFIG: &str = "balancer.kubeconfig";
-/// The kubeconfig for other programs, which names an API server. It also stores the cluster's CAs.
-pub(super) const DIRECT_KUBECONFIG: &str = "node.kubeconfig";
 /// The time within which the controllers notice a dead node, even after their own failover.
 const NODE_GRACE_PERIOD: Duration = Duration::from_secs(90);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -47,10 +44,6 @@ pub enum Enrolment {
 
 /// A machine's name and address as a node.
 type Identity<'a> = (&'a str, Ipv4Addr);
-
-pub(super) fn has_joined(data_dir: &Path) -> bool {
-    data_dir.join("node").join(CLIENT_CERTIFICATE).exists()
-}
 
 impl Enrolment {
     /// Checks the token, the clock and the name of a worker that has to join, before anything on

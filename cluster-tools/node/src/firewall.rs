@@ -12,7 +12,8 @@ mod rules;
 
 use anyhow::{Context as _, Result};
 
-use super::network::{BRIDGE, TUNNEL, TUNNEL_PORT};
+use super::interfaces::{BRIDGE, TUNNEL, TUNNEL_PORT};
+
 pub(super) use firewalld::is_running as is_firewalld_running;
 pub(super) use rules::PodTraffic;
 

@@ -10,11 +10,10 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use system::{RUN_FOLDER, machine};
 
 use super::cgroups::CgroupDriver;
+use super::files::{OWNER_FILE, has_joined};
 use super::flags::{self, HostFlags, NodeAddresses};
-use super::programs;
+use super::prerequisites;
 
-/// The file that records the data directory of the node whose containers may be running.
-pub(super) const OWNER_FILE: &str = "/run/engram/data-dir";
 const PID_FILE: &str = "/run/engram/node.pid";
 /// The maximum length of the data directory's path. The kubelet creates sockets under it, and a
 /// socket path is limited to 107 bytes.
@@ -38,7 +37,7 @@ impl NodeHost {
     /// is already a node, or a flag does not match the machine.
     pub fn claim(data_dir: &Path, mut flags: HostFlags) -> Result<Self> {
         flags.add_dashes();
-        programs::check(&flags)?;
+        prerequisites::check(&flags)?;
         let lock = lock()?;
         let address = resolve_address(flags.node_ip)?;
         for (port, program) in PORTS {
@@ -68,7 +67,7 @@ impl NodeHost {
 
 /// Checks the machine's programs, and returns its name and address as a node. Changes nothing.
 pub(super) fn identify(data_dir: &Path, flags: &HostFlags) -> Result<(String, Ipv4Addr)> {
-    programs::check(flags)?;
+    prerequisites::check(flags)?;
     let name = resolve_name(&data_dir.to_string_lossy(), flags.node_name.as_deref())?;
     Ok((name, resolve_address(flags.node_ip)?))
 }
@@ -127,7 +126,7 @@ fn checked_data_dir(path: &Path) -> Result<String> {
 
 fn resolve_name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
     let stored = fs::read_to_string(format!("{data_dir}/node/name")).ok();
-    match (stored.filter(|_| super::enrolment::has_joined(Path::new(data_dir))), wanted) {
+    match (stored.filter(|_| has_joined(Path::new(data_dir))), wanted) {
         (Some(stored), Some(wanted)) if stored != wanted => {
             bail!(
                 "{data_dir} belongs to the node {stored:?}; {wanted:?} needs another --data-dir, \

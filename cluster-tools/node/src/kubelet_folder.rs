@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use system::help;
 
+use super::files::entries;
 use super::host::NodeHost;
-use super::mounts::entries;
 use super::programs;
 
 const STANDARD_PATH: &str = "/var/lib/kubelet";

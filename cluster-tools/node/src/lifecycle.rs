@@ -9,18 +9,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
-use system::help;
-use system::{service, signals};
+use system::{help, service, signals};
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::agent::{NodeAgent, last_ready_time};
-use super::certificates::SERVING_CERTIFICATE;
 use super::enrolment::{Enrolment, PROGRESS_INTERVAL};
+use super::files::{OWNER_FILE, SERVING_CERTIFICATE};
 use super::flags::HostFlags;
-use super::host::{NodeHost, OWNER_FILE, write_private};
+use super::host::{NodeHost, write_private};
+use super::interfaces::DNS_ADDRESS;
 use super::supervisor::Supervisor;
 use super::{configuration, containers, firewall, kubelet_folder, mounts, network};
 
@@ -206,7 +206,7 @@ async fn missing_part(
     }
     let part = if !Path::new(&host.path(SERVING_CERTIFICATE)).exists() {
         "its serving certificate: see `kubectl get csr` and `kubectl describe node`"
-    } else if TcpStream::connect((network::DNS_ADDRESS, 53)).await.is_err() {
+    } else if TcpStream::connect((DNS_ADDRESS, 53)).await.is_err() {
         "CoreDNS"
     } else if !firewall::has_services(host.flags.uses_nftables()).await {
         "kube-proxy"

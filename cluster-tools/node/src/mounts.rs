@@ -1,11 +1,12 @@
 //! Cleans up the mounts and cgroups that pods leave behind.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Result, bail};
 use system::RUN_FOLDER;
 
+use super::files::entries;
 use super::host::NodeHost;
 use super::{containers, kubelet_folder, programs};
 
@@ -49,9 +50,4 @@ fn mounts_below(folder: &Path) -> Result<Vec<String>> {
         (Path::new(&point).starts_with(folder) && !is_disk).then_some(point)
     };
     Ok(String::from_utf8_lossy(&table).lines().filter_map(point).collect())
-}
-
-/// Lists a directory, or nothing if it cannot be read.
-pub(super) fn entries(folder: &Path) -> Vec<PathBuf> {
-    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
 }

@@ -16,23 +16,17 @@ use system::RUN_FOLDER;
 
 use super::firewall::{self, PodTraffic};
 use super::host::{NodeHost, write_private};
+use super::interfaces::{BRIDGE, DNS_ADDRESS, TUNNEL, TUNNEL_PORT};
 use super::programs::run_line;
 use super::ranges::RangeList;
 use super::routes::{ClusterRanges, Routes};
+
 pub(super) use keeper::NetworkKeeper;
 pub(crate) use server::route_to_pods;
 
-pub(super) const BRIDGE: &str = "engram0";
-pub(super) const TUNNEL: &str = "engram-vxlan";
-/// The UDP port of the tunnel. Compat: flannel and k3s use the same port, so firewalls often have
-/// it open, and VXLAN networks on the standard port 4789 are not disturbed.
-pub(super) const TUNNEL_PORT: u16 = 8472;
 pub(super) const CNI_FOLDER: &str = "/run/engram/cni";
 /// The file with the ranges from which the running pods have their addresses.
 const RANGES_FILE: &str = "/run/engram/pod-ranges";
-/// The address on which each node's CoreDNS listens. Compat: this is the usual address of
-/// Kubernetes' node-local DNS.
-pub(super) const DNS_ADDRESS: &str = "169.254.20.10";
 /// The routing protocol number that marks a node's routes. No routing daemon uses this number.
 const PROTOCOL: &str = "proto 101";
 /// The sysctl that passes bridged traffic through iptables. Without it, Service responses between

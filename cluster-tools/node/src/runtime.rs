@@ -7,24 +7,13 @@ use anyhow::Result;
 use system::RUN_FOLDER;
 
 use super::cgroups::CgroupDriver;
-use super::containers::{PAUSE_IMAGE, SOCKET};
+use super::containers::{PAUSE_IMAGE, SOCKET, snapshotter};
 use super::host::NodeHost;
 use super::network::CNI_FOLDER;
-use super::programs;
+use super::{prerequisites, programs};
 
-/// The file system type that `statfs` reports for overlayfs (`OVERLAYFS_SUPER_MAGIC`).
-const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
 /// *Source*: the kubelet's own score, which is lower than that of any pod.
 const OOM_SCORE: i32 = -999;
-
-/// Returns the containerd snapshotter for storing image layers. Overlay mounts cannot be nested, so
-/// on overlayfs the layers are copied instead.
-pub(super) fn snapshotter(data_dir: &str) -> &'static str {
-    match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAYFS_MAGIC) {
-        true => "native",
-        false => "overlayfs",
-    }
-}
 
 /// Writes containerd's configuration, and returns its command line.
 pub(super) async fn configure(host: &NodeHost) -> Result<Vec<String>> {
@@ -67,7 +56,7 @@ socket_path = "{RUN_FOLDER}/nri/nri.sock"
         root = host.path("containerd"),
         oom_score = if is_restricted { 0 } else { OOM_SCORE },
         snapshotter = snapshotter(&host.data_dir),
-        plugins = programs::network_plugins().unwrap_or_default(),
+        plugins = prerequisites::network_plugins().unwrap_or_default(),
         uses_systemd = host.cgroup_driver == CgroupDriver::Systemd,
     );
     Ok(vec!["containerd".to_owned(), format!("--config={}", host.write("containerd.toml", &text)?)])

@@ -19,7 +19,7 @@ use super::enrolment::Enrolment;
 use super::flags::{NodeCommand, remove_flags};
 use super::host::write_private;
 use super::link::host_and_port;
-use super::programs;
+use super::prerequisites;
 
 /// The unit's lasting settings, which users may edit.
 const SETTINGS_FILE: &str = "/etc/engram/node.env";
@@ -42,7 +42,7 @@ pub(super) async fn join(command: NodeCommand, args: &[OsString]) -> Result<Stri
     let (began, folder) = (Instant::now(), Unit::NODE.data_dir);
     let (server, token) = (command.join.context("--join is required")?, command.token.as_deref());
     let parsed = token.map(str::parse::<JoinToken>).transpose().map_err(|it| anyhow!("{it}"))?;
-    programs::check(&command.host)?;
+    prerequisites::check(&command.host)?;
     let enrolment = Enrolment::Worker(Some(server.clone()), parsed);
     enrolment.check(Path::new(folder), &command.host).await?;
     // A node that has joined would otherwise restart, and wait for a mistyped URL.

@@ -9,7 +9,7 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::rules::PodTraffic;
-use crate::network::{BRIDGE, TUNNEL, TUNNEL_PORT};
+use crate::interfaces::{BRIDGE, TUNNEL, TUNNEL_PORT};
 use crate::programs::{find, run, run_line};
 
 /// Returns whether firewalld runs in this network namespace. `firewall-cmd --state` would take

@@ -7,7 +7,7 @@ use Condition::{Destination, IcmpV6, In, OtherSource, Out, Port, Response, Sourc
 use Verdict::{Accept, AcceptPeers, Discard, Masquerade, Return};
 use controllers::network::ip_range::IpRange;
 
-use crate::network::{BRIDGE, DNS_ADDRESS, TUNNEL, TUNNEL_PORT};
+use crate::interfaces::{BRIDGE, DNS_ADDRESS, TUNNEL, TUNNEL_PORT};
 
 const TO_TUNNEL_PORT: Condition = Port("udp", TUNNEL_PORT);
 const KUBELET_PORT: u16 = 10250;

@@ -14,19 +14,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use balancer::{Balancer, ProbeResult};
 use controllers::joining::{ClusterApi, ClusterEndpoint, JoinError};
+use servers::url_of;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::certificates::{self, copies_user, kubelet_user};
-use super::enrolment::{DIRECT_KUBECONFIG, KUBECONFIG};
+use super::files::{DIRECT_KUBECONFIG, KUBECONFIG};
 use super::host::NodeHost;
 use super::supervisor::ProgramControl;
+
 pub(super) use balancer::host_and_port;
-use balancer::{Balancer, ProbeResult};
 pub(super) use servers::KnownServers;
-use servers::url_of;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);

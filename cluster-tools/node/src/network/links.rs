@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use anyhow::{Context as _, Result, ensure};
 use controllers::network::ip_range::IpRange;
 
-use super::tables::list;
-use super::{BRIDGE, TUNNEL, TUNNEL_PORT};
+use super::tables::{list, tunnel_mac};
+use crate::interfaces::{BRIDGE, TUNNEL, TUNNEL_PORT};
 use crate::programs::run_line;
 
 const IPV6_SETTINGS: &str = "/proc/sys/net/ipv6/conf";
@@ -68,11 +68,6 @@ pub(super) async fn ensure_tunnel(address: Ipv4Addr, own: &[IpRange], mtu: u64) 
         }
     }
     run_line(&format!("ip link set {TUNNEL} mtu {mtu} up")).await.map(drop)
-}
-
-/// Returns the MAC address of a node's tunnel. Compat: all nodes derive it in this way.
-pub(super) fn tunnel_mac(node: Ipv4Addr) -> String {
-    format!("02:65:{}", node.octets().map(|byte| format!("{byte:02x}")).join(":"))
 }
 
 /// Deletes an interface if it exists.

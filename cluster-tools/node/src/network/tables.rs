@@ -10,8 +10,8 @@ use anyhow::{Context as _, Result, anyhow};
 use controllers::network::ip_range::IpRange;
 use serde_json::Value;
 
-use super::links::tunnel_mac;
-use super::{TUNNEL, pod_mtu};
+use super::pod_mtu;
+use crate::interfaces::TUNNEL;
 use crate::programs::{run, run_line};
 use crate::routes::{NextHop, Routes};
 
@@ -123,4 +123,9 @@ pub(super) async fn list(command: &str) -> Result<Vec<Value>> {
 
 pub(super) fn text<'a>(row: &'a Value, field: &str) -> Option<&'a str> {
     row.get(field)?.as_str()
+}
+
+/// Returns the MAC address of a node's tunnel. Compat: all nodes derive it in this way.
+pub(super) fn tunnel_mac(node: Ipv4Addr) -> String {
+    format!("02:65:{}", node.octets().map(|byte| format!("{byte:02x}")).join(":"))
 }
