@@ -1,6 +1,7 @@
 //! The state that the management service and the background tasks of a running server share.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use api_storage::encryption::EncryptedStorage;
@@ -9,9 +10,11 @@ use server::Member;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::deny_list::ServerDenyList;
 use super::folder::LocalServer;
-use super::keys::ServerDenyList;
 use super::records::StoreClient;
+
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How far a server has got with its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

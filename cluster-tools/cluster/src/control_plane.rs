@@ -17,8 +17,7 @@ use controller_runtime::Client;
 use controllers::access::service_accounts::wait_for_default_account;
 use controllers::joining::{ControlPlaneState, JoinError, ListedServer, OwnNode, admit_nodes};
 use futures::FutureExt as _;
-use node::create_storage_class;
-use node::{Enrolment, HostFlags, NodeHost, NodeTask, stop_leftover_pods};
+use node::{Enrolment, HostFlags, NodeHost, NodeTask, create_storage_class, stop_leftover_pods};
 use server::Member;
 use system::help;
 use tokio::sync::oneshot;
@@ -26,18 +25,15 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::context::{ServerContext, StartStage};
+use super::context::{PROGRESS_INTERVAL, ServerContext, StartStage};
 use super::keys::{CaName, Keyring};
 use super::manifests;
 use super::parts::KubernetesParts;
-use super::process::PROGRESS_INTERVAL;
-use super::records::ROOT;
+use super::records::{DEFAULTS_RECORD, ROOT};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long requests may delay the shutdown. Without a quorum, they would never finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The record that marks that the default objects were created, so that users can delete them.
-pub(crate) const DEFAULTS_RECORD: &str = "defaults";
 
 /// Runs Kubernetes until the server stops, and signals `ready` when pods can be created.
 pub async fn run(

@@ -259,3 +259,19 @@ fn read_state(path: &Path) -> Result<Option<ServerState>> {
     ensure!(version <= Some(STATE_VERSION), "a newer release of Engram wrote it");
     Ok(Some(serde_json::from_value(value)?))
 }
+
+/// The error of a server that cannot run until an operator acts, so a restart does not help.
+#[derive(Debug)]
+pub(crate) struct NeedsOperator(pub(crate) String);
+
+impl std::fmt::Display for NeedsOperator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+pub(crate) fn save_phase(folder: &ServerFolder, phase: ServerPhase) -> Result<LocalServer> {
+    let mut local = folder.read_server()?;
+    local.state.phase = phase;
+    local.save().map(|()| local)
+}

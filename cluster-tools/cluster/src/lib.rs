@@ -6,12 +6,15 @@
 //!
 //! Must not know: how the store, the API server, the controllers or a node work.
 
+mod access;
 mod admission;
 mod banner;
 mod campaign;
+mod clock;
 mod config_file;
 mod context;
 mod control_plane;
+mod deny_list;
 mod flags;
 mod folder;
 mod join;
@@ -23,6 +26,9 @@ mod parts;
 mod probe;
 mod process;
 mod records;
+mod revocation;
+mod roster;
+mod service;
 mod settings;
 mod setup;
 mod token;
@@ -35,9 +41,8 @@ use anyhow::{Context as _, Result};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use system::help;
 
-use self::folder::ServerFolder;
+use self::folder::{NeedsOperator, ServerFolder};
 pub use self::maintenance::find_encryption;
-use self::process::NeedsOperator;
 use self::setup::ServerLaunch;
 
 /// The exit code after which the unit does not restart the server. *Source*: `EX_CONFIG`.
@@ -70,15 +75,15 @@ enum ClusterAction {
     /// Print the administrator's shell variables for kubectl, etcdctl and `engram ctl`
     Env,
     /// Print a kubeconfig for a user, who has only the roles that you bind
-    Kubeconfig(keys::KubeconfigCommand),
+    Kubeconfig(access::KubeconfigCommand),
     /// Issue, renew or revoke the certificate of a store client, limited to a prefix
-    Credentials(keys::CredentialsCommand),
+    Credentials(access::CredentialsCommand),
     /// List who has access to the cluster, and who has been revoked
     Access,
     /// End the access of a user, an application or a worker, including its open connections
-    Revoke(keys::RevokeCommand),
+    Revoke(access::RevokeCommand),
     /// Replace the CAs or another key of the cluster, without downtime
-    Rotate(keys::RotateCommand),
+    Rotate(access::RotateCommand),
 }
 
 /// Runs a subcommand of `engram cluster`.
@@ -108,10 +113,10 @@ async fn execute(matches: &ArgMatches) -> Result<()> {
         ClusterAction::Init(command) => command.run(folder, matches).await,
         ClusterAction::Join(command) => command.run(folder, matches).await,
         ClusterAction::Run => ServerLaunch::new(&folder, true)?.start(folder.read_server()?).await,
-        ClusterAction::Env => keys::print_environment(&folder.open()?).await,
+        ClusterAction::Env => access::print_environment(&folder.open()?).await,
         ClusterAction::Kubeconfig(command) => command.run(&folder.open()?).await,
         ClusterAction::Credentials(command) => command.run(&folder.open()?).await,
-        ClusterAction::Access => keys::print_access(&folder.open()?).await,
+        ClusterAction::Access => access::print_access(&folder.open()?).await,
         ClusterAction::Revoke(command) => command.run(&folder.open()?).await,
         ClusterAction::Rotate(command) => command.run(&folder.open()?).await,
         ClusterAction::Maintenance(command) => command.run(&folder, matches).await,

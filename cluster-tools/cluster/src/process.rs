@@ -18,40 +18,27 @@ use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
 use server::config::{DeniedNames, Resolution};
 use server::tls::Tls;
 use server::{Member, RepairProgress};
-use system::file_limit;
-use system::help;
-use system::logging;
+use system::{file_limit, help, logging};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::access::{encrypt_adopted_secrets, keep_renewed};
 use super::banner::Banner;
-use super::context::{ServerContext, StartStage};
-use super::control_plane;
-use super::folder::{LocalServer, ServerFolder, ServerPhase};
-use super::keys::{ServerDenyList, encrypt_adopted_secrets, follow_deny_list, keep_renewed};
+use super::context::{PROGRESS_INTERVAL, ServerContext, StartStage};
+use super::deny_list::{ServerDenyList, follow_deny_list};
+use super::folder::{LocalServer, NeedsOperator, ServerPhase, save_phase};
 use super::maintenance::monitor;
-use super::management::service;
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
+use super::{control_plane, service};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The limit on connections to the API port if it has only the management service.
 const MANAGEMENT_CONNECTIONS_MAX: usize = 1024;
-
-/// The error of a server that cannot run until an operator acts, so a restart does not help.
-#[derive(Debug)]
-pub(crate) struct NeedsOperator(pub(crate) String);
-
-impl std::fmt::Display for NeedsOperator {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
 
 /// Rejects the start of a server that is no member, unless it creates the cluster.
 pub(crate) fn check_phase(local: &LocalServer) -> Result<()> {
@@ -182,12 +169,6 @@ async fn report_waiting(context: Arc<ServerContext>) -> Result<()> {
         help::print_error(&format!("waiting for {awaited}: see `engram cluster status`"));
     }
     Ok(())
-}
-
-pub(crate) fn save_phase(folder: &ServerFolder, phase: ServerPhase) -> Result<LocalServer> {
-    let mut local = folder.read_server()?;
-    local.state.phase = phase;
-    local.save().map(|()| local)
 }
 
 struct ServerSidecar {

@@ -33,6 +33,8 @@ pub(crate) const PREFIX: &str = "/engram/cluster/";
 /// The user of the store, and its role, as which the servers act.
 pub(crate) const ROOT: &str = "root";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The record that marks that the default objects were created, so that users can delete them.
+pub(crate) const DEFAULTS_RECORD: &str = "defaults";
 
 /// The transport for any of the store's gRPC clients.
 pub(crate) type StoreService = BoxCloneSyncService<Request<Body>, Response<Body>, Status>;

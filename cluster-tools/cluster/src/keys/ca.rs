@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use x509_parser::asn1_rs::Tag;
 use x509_parser::extensions::ParsedExtension;
 
-use super::{format_time, now_s};
+use crate::clock::{format_time, now_s};
 
-pub(super) const CLIENT_AUTH: &str = "client auth";
+pub(crate) const CLIENT_AUTH: &str = "client auth";
 pub(super) const SERVER_AUTH: &str = "server auth";
 /// The number of rotations after which a client that never rereads its CA file stops working. Each
 /// rotation adds a certificate to the handshake, and some clients limit a chain to eight.
@@ -47,7 +47,7 @@ impl CaName {
 
 /// A CA with its key, as PEM.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Ca {
+pub(crate) struct Ca {
     /// The CA's certificate. An adopted CA may be followed by other certificates that are trusted.
     pub(super) certificate: String,
     pub(super) key: String,
@@ -86,12 +86,12 @@ impl Ca {
         })
     }
 
-    pub(super) fn parse(&self) -> Result<Certificate> {
+    pub(crate) fn parse(&self) -> Result<Certificate> {
         Certificate::from_pem(&self.certificate).context("the certificate of a CA is damaged")
     }
 
     /// Creates a key and its certificate, which expires with the CA at the latest.
-    pub(super) fn issue(
+    pub(crate) fn issue(
         &self,
         request: CertificateRequest,
         purposes: &[&str],

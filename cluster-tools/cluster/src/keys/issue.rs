@@ -17,18 +17,18 @@ use credentials::{Certificate, CertificateRequest};
 
 use super::ca::{CLIENT_AUTH, CaName, SERVER_AUTH};
 use super::keyring::Keyring;
-use super::now_s;
 use super::paths::{self, PkiPaths};
+use crate::clock::now_s;
 
 /// The shortest lifetime of certificates. Its last third must suffice to renew and reload them.
 pub(crate) const CERTIFICATE_LIFETIME_MIN: Duration = Duration::from_secs(20);
 /// How long before it was issued a certificate is valid. *Source*: `credentials::Authority`.
 const BACKDATE_S: i64 = 5 * 60;
 const MASTERS: &str = "system:masters";
-pub(super) const ADMIN_USER: &str = "engram-admin";
-pub(super) const CONTROLLERS_USER: &str = "system:kube-controller-manager";
+pub(crate) const ADMIN_USER: &str = "engram-admin";
+pub(crate) const CONTROLLERS_USER: &str = "system:kube-controller-manager";
 /// The user as which the API server calls kubelets. `controllers::joining` binds its role.
-pub(super) const KUBELET_CLIENT_USER: &str = "kube-apiserver-kubelet-client";
+pub(crate) const KUBELET_CLIENT_USER: &str = "kube-apiserver-kubelet-client";
 const SERVICE_NAMES: [&str; 4] = [
     "kubernetes",
     "kubernetes.default",
@@ -210,7 +210,7 @@ fn fresh_period(validity: &Range<i64>, lifetime: Duration) -> Range<i64> {
     issued_s - BACKDATE_S / 2..issued_s + (validity.end - issued_s).min(configured_s) * 2 / 3
 }
 
-pub(super) fn write_if_changed(path: &Path, text: &str) -> Result<()> {
+pub(crate) fn write_if_changed(path: &Path, text: &str) -> Result<()> {
     if std::fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }

@@ -38,7 +38,7 @@ pub(crate) struct Keyring {
     pub(super) retired_encryption: Vec<EncryptionKey>,
     /// The `resources` of the `EncryptionConfiguration` of an adopted control plane. The list is
     /// empty if that control plane encrypted nothing.
-    pub(super) inherited_encryption: Option<Vec<Value>>,
+    pub(crate) inherited_encryption: Option<Vec<Value>>,
     /// The fields of later releases, which are passed on unchanged.
     #[serde(flatten)]
     unknown: Map<String, Value>,
@@ -46,16 +46,16 @@ pub(crate) struct Keyring {
 
 /// A key that is in use, and the other key that is accepted while it is rotated.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeyVersions<T> {
-    pub(super) current: T,
+pub(crate) struct KeyVersions<T> {
+    pub(crate) current: T,
     pub(super) next: Option<T>,
-    pub(super) previous: Option<T>,
+    pub(crate) previous: Option<T>,
 }
 
 /// A key of the `secretbox` provider, in the form of an `EncryptionConfiguration`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct EncryptionKey {
-    pub(super) name: String,
+pub(crate) struct EncryptionKey {
+    pub(crate) name: String,
     secret: String,
 }
 
@@ -120,7 +120,7 @@ impl Keyring {
         Self::read(&Self::path(folder))
     }
 
-    pub(super) fn read(path: &Path) -> Result<Self> {
+    pub(crate) fn read(path: &Path) -> Result<Self> {
         Self::parse(&read_text(path)?).with_context(|| format!("cannot use {}", path.display()))
     }
 
@@ -140,7 +140,7 @@ impl Keyring {
         self.write(&Self::path(folder))
     }
 
-    pub(super) fn write(&self, path: &Path) -> Result<()> {
+    pub(crate) fn write(&self, path: &Path) -> Result<()> {
         self.validate()?;
         private_file::replace(path, &format!("{:#}\n", json!(self)))
             .with_context(|| format!("cannot write {}", path.display()))
@@ -183,7 +183,7 @@ impl Keyring {
         sha256_hex(parts.join("\n").as_bytes())
     }
 
-    pub(super) fn ca(&self, name: CaName) -> &KeyVersions<Ca> {
+    pub(crate) fn ca(&self, name: CaName) -> &KeyVersions<Ca> {
         match name {
             CaName::Kubernetes => &self.kubernetes_ca,
             CaName::FrontProxy => &self.front_proxy_ca,
@@ -202,7 +202,7 @@ impl Keyring {
     }
 
     /// Returns all encryption keys. The key that encrypts comes first.
-    pub(super) fn encryption_keys(&self) -> impl Iterator<Item = &EncryptionKey> {
+    pub(crate) fn encryption_keys(&self) -> impl Iterator<Item = &EncryptionKey> {
         self.encryption.iter().chain(&self.retired_encryption)
     }
 
@@ -260,7 +260,7 @@ impl<T> KeyVersions<T> {
     }
 
     /// Returns the accepted keys. The key that is in use comes first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         std::iter::once(&self.current).chain(&self.next).chain(&self.previous)
     }
 }

@@ -124,7 +124,7 @@ impl PkiPaths {
         format_flags(&files, &["--use-service-account-credentials", &duration])
     }
 
-    pub(super) fn pki_folder(&self) -> PathBuf {
+    pub(crate) fn pki_folder(&self) -> PathBuf {
         self.folder.join("pki")
     }
 

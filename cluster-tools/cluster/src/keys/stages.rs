@@ -13,7 +13,7 @@ use super::keyring::{EncryptionKey, KeyVersions, Keyring};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum RotationTarget {
+pub(crate) enum RotationTarget {
     /// All CAs, and with them the certificates of servers and nodes
     Ca,
     /// The key that signs service account tokens
@@ -23,7 +23,7 @@ pub(super) enum RotationTarget {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RotationStage {
+pub(crate) enum RotationStage {
     OneKey,
     /// The old key is in use, and the new key is accepted too.
     NewAccepted,
@@ -33,14 +33,14 @@ pub(super) enum RotationStage {
 
 impl RotationTarget {
     /// Returns the command that rotates this key, quoted for a message.
-    pub(super) fn command(self) -> String {
+    pub(crate) fn command(self) -> String {
         let value = self.to_possible_value().expect("no variant is skipped");
         format!("`engram cluster rotate {}`", value.get_name())
     }
 }
 
 impl Keyring {
-    pub(super) fn stage(&self, target: RotationTarget) -> RotationStage {
+    pub(crate) fn stage(&self, target: RotationTarget) -> RotationStage {
         match target {
             RotationTarget::Ca => self.ca(CaName::Peer).stage(),
             RotationTarget::ServiceAccountKey => self.service_account.stage(),
@@ -48,13 +48,13 @@ impl Keyring {
         }
     }
 
-    pub(super) fn unfinished_rotation(&self) -> Option<RotationTarget> {
+    pub(crate) fn unfinished_rotation(&self) -> Option<RotationTarget> {
         let mut targets = RotationTarget::value_variants().iter().copied();
         targets.find(|target| self.stage(*target) != RotationStage::OneKey)
     }
 
     /// Returns the next generation, in which the target has reached its next stage.
-    pub(super) fn advance(&self, target: RotationTarget) -> Result<Self> {
+    pub(crate) fn advance(&self, target: RotationTarget) -> Result<Self> {
         let mut next = self.clone();
         next.generation += 1;
         match target {

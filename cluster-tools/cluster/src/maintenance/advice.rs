@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use server::version::ENGRAM_VERSION;
 
-use super::status::ServerStatus;
+use super::server_status::ServerStatus;
 use super::survey::{Contact, Survey};
-use super::{join_names, majority};
-use crate::admission::CLOCK_SKEW_MAX_S;
+use crate::clock::CLOCK_SKEW_MAX_S;
 use crate::folder::LocalServer;
+use crate::roster::{join_names, majority};
 
 /// Lists the faults that make a cluster unhealthy. `servers` is in the order of the survey.
 pub(super) fn list_problems(

@@ -8,9 +8,9 @@ use archive::{Archive, ArchiveError, ClusterKeys, PastState, Timeline};
 use components::backup::point::{PointFlags, fetch, highest_revision, open_archive};
 
 use super::backup::Manifest;
-use super::roster::Roster;
 use crate::folder::{LocalServer, ServerFolder};
 use crate::keys::Keyring;
+use crate::roster::Roster;
 
 /// Returns a function that reads the current keys of a running server.
 pub(crate) fn follow_keys(local: LocalServer) -> server::ReadClusterKeys {

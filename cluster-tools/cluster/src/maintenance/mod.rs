@@ -18,7 +18,7 @@ mod refound;
 mod remove;
 pub(crate) mod replace;
 mod restore;
-mod roster;
+mod server_status;
 mod status;
 pub(crate) mod survey;
 pub(crate) mod workspace;
@@ -26,11 +26,10 @@ pub(crate) mod workspace;
 use anyhow::Result;
 use clap::{ArgMatches, Subcommand};
 
-pub(crate) use self::archived::{find_encryption, follow_keys};
-pub(crate) use self::roster::{list_known_servers, list_left_behind, read_records};
-pub(crate) use self::status::ClusterHealth;
 use super::folder::ServerFolder;
-use super::settings::ServerRecord;
+
+pub(crate) use self::archived::{find_encryption, follow_keys};
+pub(crate) use self::status::ClusterHealth;
 
 #[derive(Subcommand)]
 pub(crate) enum MaintenanceCommand {
@@ -58,18 +57,4 @@ impl MaintenanceCommand {
             Self::Restore(command) => command.run(folder, matches).await,
         }
     }
-}
-
-/// Returns the number of voters that form a quorum.
-fn majority(voters: usize) -> usize {
-    voters / 2 + 1
-}
-
-fn join_names<'a>(servers: impl IntoIterator<Item = &'a ServerRecord>) -> String {
-    servers.into_iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
-}
-
-/// Formats seconds of Unix time as in RFC 3339.
-fn format_time(seconds: i64) -> String {
-    jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX).to_string()
 }

@@ -14,12 +14,11 @@ use system::signals;
 use tokio::time::{sleep, timeout};
 
 use super::replace::is_alive;
-use super::roster::{Roster, rewrite_deleted};
 use super::survey::Contact;
 use super::workspace;
 use crate::context::{ServerContext, StartStage};
-use crate::folder::{LocalServer, ServerFolder, ServerPhase};
-use crate::process::{NeedsOperator, save_phase};
+use crate::folder::{LocalServer, NeedsOperator, ServerFolder, ServerPhase, save_phase};
+use crate::roster::{Roster, rewrite_deleted};
 
 const LOCAL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a server calls the other servers while it has no leader.

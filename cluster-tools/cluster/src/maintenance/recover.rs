@@ -13,9 +13,10 @@ use system::help;
 use super::refound::{NewStore, start_server};
 use super::survey::{Contact, Survey};
 use super::workspace::Workspace;
-use super::{join_names, majority};
+use crate::deny_list::ServerDenyList;
 use crate::folder::{LocalServer, ServerFolder, ServerPhase};
-use crate::keys::{Keyring, ServerDenyList};
+use crate::keys::Keyring;
+use crate::roster::{join_names, majority};
 use crate::settings::ServerRecord;
 
 /// How long a recovery waits for a survivor that is still opening its data.

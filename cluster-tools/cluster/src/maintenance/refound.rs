@@ -22,12 +22,11 @@ use store::{AppliedBatch, MemberId, Reader, Revision};
 use store_rocks::{RocksEngines, RocksOptions};
 
 use super::remove::ENDPOINT_LEASES;
-use super::roster::{EPOCH_RECORD, Epoch, Roster, distinct_addresses};
 use super::survey::Contact;
 use crate::banner::Banner;
-use crate::control_plane::DEFAULTS_RECORD;
 use crate::folder::{LocalServer, ServerFolder};
-use crate::records::{PREFIX, build_put, server_key};
+use crate::records::{DEFAULTS_RECORD, PREFIX, build_put, server_key};
+use crate::roster::{EPOCH_RECORD, Epoch, Roster, distinct_addresses};
 use crate::settings::ServerRecord;
 use crate::setup::ServerLaunch;
 use crate::token;

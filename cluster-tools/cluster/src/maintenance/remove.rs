@@ -15,9 +15,9 @@ use system::help;
 use tokio::time::{sleep, timeout};
 
 use super::survey::{Survey, open_api};
-use super::{join_names, majority};
 use crate::folder::LocalServer;
 use crate::records::{StoreClient, find_member, server_key, unpack};
+use crate::roster::{join_names, majority};
 use crate::settings::ServerRecord;
 
 /// The keys from which the API servers build the endpoints of the `kubernetes` Service.

@@ -8,7 +8,6 @@ use futures::future::join_all;
 use tokio::net::lookup_host;
 
 use super::remove::{describe_removal, ensure_removed, remove_server};
-use super::roster::Roster;
 use super::survey::Contact;
 use crate::admission::JoinRequest;
 use crate::context::ServerContext;
@@ -16,6 +15,7 @@ use crate::folder::{LocalServer, ServerPhase};
 use crate::keys::Keyring;
 use crate::management::{client, reject};
 use crate::probe;
+use crate::roster::Roster;
 use crate::settings::ServerRecord;
 use crate::token::ServerToken;
 

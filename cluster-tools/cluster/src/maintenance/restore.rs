@@ -12,15 +12,15 @@ use system::confirm::ConfirmFlags;
 use super::archived::fetch_cluster;
 use super::backup::Manifest;
 use super::refound::{NewStore, start_server};
-use super::roster::{Roster, distinct_addresses};
 use super::survey::Contact;
 use super::workspace::Workspace;
-use super::{format_time, join_names};
+use crate::clock::format_time;
 use crate::config_file::GivenSettings;
 use crate::flags::SetupFlags;
 use crate::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
 use crate::keys::Keyring;
 use crate::probe::ServerPorts;
+use crate::roster::{Roster, distinct_addresses, join_names};
 use crate::settings::ServerRecord;
 
 /// The settings that a new machine takes from the backup. The others describe the old machine.

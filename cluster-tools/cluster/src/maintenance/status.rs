@@ -7,14 +7,13 @@ use serde::Serialize;
 use system::help;
 use tokio::time::timeout;
 
-use super::roster::RosterEntry;
+use super::advice;
+use super::server_status::ServerStatus;
 use super::survey::{Contact, Survey, open_api};
-use super::{advice, format_time, majority};
 use crate::folder::LocalServer;
 use crate::management::CONNECT_TIMEOUT;
+use crate::roster::majority;
 
-/// How many entries a ready server may lag. *Source*: etcd's `maxGapBetweenApplyAndCommitIndex`.
-const LAG_ENTRIES_MAX: u64 = 5000;
 const LEASE: &str =
     "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
 const COLUMNS: usize = 80;
@@ -66,18 +65,6 @@ struct ClusterStatus {
     /// The server to upgrade next, if that is safe now.
     upgrade_next: Option<String>,
     advice: Vec<String>,
-}
-
-#[derive(Serialize)]
-pub(super) struct ServerStatus {
-    pub(super) name: String,
-    url: String,
-    pub(super) role: &'static str,
-    pub(super) state: &'static str,
-    pub(super) version: Option<String>,
-    certificates_expire: Option<String>,
-    last_term: Option<u64>,
-    last_index: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -175,45 +162,6 @@ impl ClusterStatus {
     }
 }
 
-impl ServerStatus {
-    fn new(entry: &RosterEntry, contact: &Contact, applied_max: u64) -> Self {
-        let report = contact.report();
-        Self {
-            name: entry.server.name.clone(),
-            url: entry.server.api_url(),
-            role: match (entry.member_id, entry.is_voter) {
-                (None, _) => "leaving",
-                (_, false) => "joining",
-                _ if report.is_some_and(|it| it.is_leader) => "leader",
-                _ => "follower",
-            },
-            state: match report {
-                None if contact.is_running => "unknown",
-                None => "down",
-                Some(it) if !it.has_leader => "no-leader",
-                Some(it) if !it.faults.is_empty() => "faulty",
-                Some(it) if !it.is_ready => "starting",
-                Some(it) if applied_max.saturating_sub(it.applied_index) > LAG_ENTRIES_MAX => {
-                    "behind"
-                }
-                Some(_) => "ready",
-            },
-            version: report.map(|it| it.version.clone()),
-            certificates_expire: report.and_then(|it| it.certificate_expiry_s).map(format_time),
-            last_term: report.map(|it| it.last_entry.0),
-            last_index: report.map(|it| it.last_entry.1),
-        }
-    }
-
-    pub(super) fn is_voter(&self) -> bool {
-        matches!(self.role, "leader" | "follower")
-    }
-
-    pub(super) fn is_ready(&self) -> bool {
-        self.state == "ready"
-    }
-}
-
 /// Renders the servers. If the table is too wide, each name gets a line of its own, and is not cut.
 fn render_table(servers: &[ServerStatus]) -> String {
     let mut rows = vec![["NAME", "ADDRESS", "ROLE", "STATE", "VERSION", "CERTS UNTIL"]];
@@ -299,6 +247,7 @@ async fn find_controllers_leader(api: &ClusterApi, survey: &Survey) -> Result<Op
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::format_time;
 
     fn server(name: &str, role: &'static str, version: &str) -> ServerStatus {
         ServerStatus {

@@ -11,12 +11,12 @@ use server::version::ENGRAM_VERSION;
 use server::{Member, RepairProgress};
 use tokio::time::timeout;
 
-use super::roster::{Roster, RosterEntry};
 use crate::context::{ServerContext, StartStage};
 use crate::folder::{LocalServer, ServerState};
 use crate::management::{CONNECT_TIMEOUT, CallError};
+use crate::roster::{Roster, RosterEntry};
 use crate::settings::ServerRecord;
-use crate::{keys, probe};
+use crate::{access, keys, probe};
 
 const BACKUP_GAP_MAX: Duration = Duration::from_secs(30);
 
@@ -74,7 +74,7 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         version: ENGRAM_VERSION.to_owned(),
         now_s: jiff::Timestamp::now().as_second(),
         is_ready: context.has_reached(StartStage::Ready) && !context.shutdown.is_cancelled(),
-        certificate_expiry_s: keys::certificate_expiry_s(folder),
+        certificate_expiry_s: access::certificate_expiry_s(folder),
         key_warnings: keyring
             .map_or_else(|it| vec![format!("{it:#}")], |it| it.describe_warnings()),
         manifest_problems: context.manifest_problems.borrow().clone(),

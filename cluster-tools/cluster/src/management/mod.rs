@@ -1,4 +1,4 @@
-//! The management service, through which servers join and commands reach the other servers.
+//! The management protocol, through which servers join and commands reach the other servers.
 //!
 //! It shares the API port. A connection starts with a byte that TLS never sends first, followed by
 //! TLS, one request and one response. Each message is JSON after its length in four bytes.
@@ -7,8 +7,6 @@
 //! for joining can be reached.
 
 pub mod client;
-mod routes;
-pub(crate) mod service;
 
 use std::time::Duration;
 
@@ -19,29 +17,29 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// The first byte of a connection with mutual TLS.
-const MUTUAL_BYTE: u8 = 0xe1;
+pub(crate) const MUTUAL_BYTE: u8 = 0xe1;
 /// The first byte of a connection from a joining server, which has a token but no certificate.
-const JOIN_BYTE: u8 = 0xe2;
+pub(crate) const JOIN_BYTE: u8 = 0xe2;
 /// The first byte of a probe, to which a server replies with its ID in plain text.
 pub(crate) const PROBE_BYTE: u8 = 0xe3;
 
-const MESSAGE_BYTES_MAX: u32 = 4 << 20;
+pub(crate) const MESSAGE_BYTES_MAX: u32 = 4 << 20;
 /// The timeout for a TCP connection, and for the TLS handshake.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The start of a message that 0.3.0 both sends and looks for, so it must not change.
 const AWAITS_REPAIR: &str = "it waits for a repair";
 
 #[derive(Serialize, Deserialize)]
-struct CallRequest {
+pub(crate) struct CallRequest {
     /// The name of the call, which starts with its version, as in `v1/join`.
-    call: String,
-    body: Value,
+    pub(crate) call: String,
+    pub(crate) body: Value,
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum CallResponse {
+pub(crate) enum CallResponse {
     Ok(Value),
     Error(CallError),
 }
@@ -64,7 +62,7 @@ impl CallError {
     }
 
     /// Converts a handler's error for the response.
-    fn from_handler(error: &anyhow::Error) -> Self {
+    pub(crate) fn from_handler(error: &anyhow::Error) -> Self {
         let cause = error.downcast_ref::<Self>();
         Self {
             message: format!("{error:#}"),
@@ -95,7 +93,7 @@ pub(crate) fn reject<T>(message: impl Into<String>) -> Result<T> {
     Err(CallError { message: message.into(), is_final: true, awaits_repair: Some(false) }.into())
 }
 
-async fn write_message(
+pub(crate) async fn write_message(
     stream: &mut (impl AsyncWrite + Unpin),
     message: &impl Serialize,
 ) -> Result<()> {
@@ -105,7 +103,7 @@ async fn write_message(
     Ok(stream.flush().await?)
 }
 
-async fn read_message<T: DeserializeOwned>(
+pub(crate) async fn read_message<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: u32,
 ) -> Result<T> {

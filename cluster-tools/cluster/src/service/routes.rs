@@ -7,10 +7,10 @@ use anyhow::Result;
 use serde_json::{Value, from_value, to_value};
 use server::version::ENGRAM_VERSION;
 
-use super::reject;
 use crate::context::ServerContext;
 use crate::maintenance::{replace, survey};
-use crate::{admission, keys, probe};
+use crate::management::reject;
+use crate::{access, admission, deny_list, probe};
 
 /// Serves a caller that has a certificate of the peer CA.
 pub(super) async fn serve_server(
@@ -23,8 +23,8 @@ pub(super) async fn serve_server(
         survey::CALL => to_value(survey::report(context)?)?,
         replace::ALIVE_CALL => to_value(replace::is_alive(&from_value(body)?).await)?,
         probe::CALL => to_value(probe::find_closed_port(&from_value(body)?).await)?,
-        keys::REVOCATIONS_CALL => context.deny_list.serve_call(body)?,
-        _ if keys::CALLS.contains(&call) => keys::serve_call(context, call, body).await?,
+        deny_list::REVOCATIONS_CALL => context.deny_list.serve_call(body)?,
+        _ if access::CALLS.contains(&call) => access::serve_call(context, call, body).await?,
         _ => serve_joiner(context, call, body, remote).await?,
     })
 }

@@ -15,44 +15,44 @@ use serde::{Deserialize, Serialize};
 use server::Member;
 use store::Reader;
 
-use crate::folder::{LocalServer, ServerFolder};
-use crate::management::CONNECT_TIMEOUT;
-use crate::records::{PREFIX, StoreClient, server_key};
-use crate::settings::ServerRecord;
+use super::folder::{LocalServer, ServerFolder};
+use super::management::CONNECT_TIMEOUT;
+use super::records::{PREFIX, StoreClient, server_key};
+use super::settings::ServerRecord;
 
-pub(super) const EPOCH_RECORD: &str = "epoch";
+pub(crate) const EPOCH_RECORD: &str = "epoch";
 const VERSION: u32 = 1;
 
 /// The record of the latest recovery, restore or adoption.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Epoch {
+pub(crate) struct Epoch {
     /// The revision at which the store began again. A later epoch has a higher one.
-    pub(super) revision: i64,
+    pub(crate) revision: i64,
     /// The servers that were left behind, and that must not run with their data again.
-    pub(super) former: Vec<ServerRecord>,
+    pub(crate) former: Vec<ServerRecord>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Roster {
+pub(crate) struct Roster {
     version: u32,
-    pub(super) cluster_id: u64,
-    pub(super) epoch: Epoch,
+    pub(crate) cluster_id: u64,
+    pub(crate) epoch: Epoch,
     /// The number of voting members, including any that were added without `engram cluster`.
-    pub(super) voters: usize,
-    pub(super) servers: Vec<RosterEntry>,
+    pub(crate) voters: usize,
+    pub(crate) servers: Vec<RosterEntry>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct RosterEntry {
-    pub(super) server: ServerRecord,
+pub(crate) struct RosterEntry {
+    pub(crate) server: ServerRecord,
     /// `None` if a removal has not finished.
-    pub(super) member_id: Option<u64>,
-    pub(super) is_voter: bool,
+    pub(crate) member_id: Option<u64>,
+    pub(crate) is_voter: bool,
 }
 
 impl Roster {
     /// Returns the roster of a cluster whose only server has not started yet.
-    pub(super) fn alone(server: ServerRecord, ids: raft::Identity, epoch: Epoch) -> Self {
+    pub(crate) fn alone(server: ServerRecord, ids: raft::Identity, epoch: Epoch) -> Self {
         let entry = RosterEntry { server, member_id: Some(ids.member_id.0), is_voter: true };
         Self {
             version: VERSION,
@@ -65,7 +65,7 @@ impl Roster {
 
     /// Reads the roster from a member's state, without a quorum. The `saved` copy supplies the
     /// records that a client has deleted, as `etcdctl del / --prefix` does.
-    pub(super) fn read(member: &Member, saved: Option<&Self>) -> Result<Self> {
+    pub(crate) fn read(member: &Member, saved: Option<&Self>) -> Result<Self> {
         let mut roster = Self::read_stored(member)?;
         let Some(saved) = saved.filter(|it| it.cluster_id == roster.cluster_id) else {
             return Ok(roster);
@@ -108,51 +108,51 @@ impl Roster {
 
     /// Reads the copy in a server's folder. A damaged copy counts as missing, because the server
     /// writes it again.
-    pub(super) fn load(folder: &ServerFolder) -> Option<Self> {
+    pub(crate) fn load(folder: &ServerFolder) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(path_in(folder)).ok()?).ok()
     }
 
-    pub(super) fn save(&self, folder: &ServerFolder) -> Result<()> {
+    pub(crate) fn save(&self, folder: &ServerFolder) -> Result<()> {
         let (path, text) = (path_in(folder), serde_json::to_string_pretty(self)? + "\n");
         private_file::replace(&path, &text)
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    pub(super) fn records(&self) -> impl Iterator<Item = &ServerRecord> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = &ServerRecord> {
         self.servers.iter().map(|entry| &entry.server)
     }
 
     /// Returns the servers, followed by the former servers whose addresses no server has taken.
-    pub(super) fn with_former(&self) -> Vec<ServerRecord> {
+    pub(crate) fn with_former(&self) -> Vec<ServerRecord> {
         distinct_addresses(self.records().chain(&self.epoch.former).cloned())
     }
 
-    pub(super) fn contains(&self, server: &ServerRecord) -> bool {
+    pub(crate) fn contains(&self, server: &ServerRecord) -> bool {
         self.records().any(|it| it.id == server.id)
     }
 
     /// Returns whether the recovery or restore of this cluster knew a server at this address.
-    pub(super) fn has_former(&self, server: &ServerRecord) -> bool {
+    pub(crate) fn has_former(&self, server: &ServerRecord) -> bool {
         self.epoch.former.iter().any(|it| it.api_address() == server.api_address())
     }
 
     /// Returns whether this cluster was recovered or restored later than `other`.
-    pub(super) fn supersedes(&self, other: &Self) -> bool {
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
         self.cluster_id != other.cluster_id && self.epoch.revision > other.epoch.revision
     }
 
     /// Returns whether `server`, which has the roster `other`, stops when it finds this cluster.
-    pub(super) fn retires(&self, server: &ServerRecord, other: &Self) -> bool {
+    pub(crate) fn retires(&self, server: &ServerRecord, other: &Self) -> bool {
         self.supersedes(other) && self.has_former(server)
     }
 
-    pub(super) fn has_address_of(&self, server: &ServerRecord) -> bool {
+    pub(crate) fn has_address_of(&self, server: &ServerRecord) -> bool {
         self.records().any(|it| it.api_address() == server.api_address())
     }
 }
 
 /// Writes the records of the servers and of the epoch again, if a client has deleted them.
-pub(super) async fn rewrite_deleted(member: &Arc<Member>, folder: &ServerFolder) -> Result<()> {
+pub(crate) async fn rewrite_deleted(member: &Arc<Member>, folder: &ServerFolder) -> Result<()> {
     let whole = Roster::read(member, Roster::load(folder).as_ref())?;
     let (stored, store) = (Roster::read_stored(member)?, StoreClient::in_process(member));
     for RosterEntry { server, member_id, .. } in &whole.servers {
@@ -187,7 +187,7 @@ pub(crate) fn list_left_behind(folder: &ServerFolder) -> Vec<String> {
 }
 
 /// Returns the first server at each address.
-pub(super) fn distinct_addresses(
+pub(crate) fn distinct_addresses(
     servers: impl IntoIterator<Item = ServerRecord>,
 ) -> Vec<ServerRecord> {
     let mut seen = std::collections::BTreeSet::new();
@@ -210,4 +210,13 @@ pub(crate) fn read_records<T: DeserializeOwned>(state: &Reader, name: &str) -> R
     }
     let found = state.range(&request)?;
     found.kvs.iter().map(|kv| Ok(serde_json::from_slice(&kv.decode()?.value)?)).collect()
+}
+
+/// Returns the number of voters that form a quorum.
+pub(crate) fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+pub(crate) fn join_names<'a>(servers: impl IntoIterator<Item = &'a ServerRecord>) -> String {
+    servers.into_iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ")
 }

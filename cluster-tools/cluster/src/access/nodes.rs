@@ -9,11 +9,10 @@ use hyper::{Request, header};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::ca::CaName;
-use super::deny_list;
-use super::keyring::Keyring;
-use super::revocation::HolderKind;
+use crate::deny_list;
 use crate::folder::LocalServer;
+use crate::keys::{CaName, Keyring};
+use crate::revocation::HolderKind;
 
 const JOIN_TOKENS: &str =
     "/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io/token";

@@ -8,12 +8,12 @@ use clap::Args;
 use system::confirm::ConfirmFlags;
 use system::help;
 
-use super::deny_list::{NODE_USER_PREFIX, exchange, write_record};
-use super::revocation::{HolderKind, Revocation};
 use super::{kubeconfig, nodes, store_clients};
+use crate::deny_list::{NODE_USER_PREFIX, exchange, write_record};
 use crate::folder::LocalServer;
-use crate::maintenance::list_known_servers;
 use crate::records::PREFIX;
+use crate::revocation::{HolderKind, Revocation};
+use crate::roster::list_known_servers;
 
 pub(super) const NODE_KEYS: &str = "/registry/minions/";
 pub(super) const LATE_SERVERS: &str = "A server of 0.3.0 accepts revoked certificates until it is \

@@ -3,6 +3,11 @@
 //! Invariants: nothing is changed before all checks have passed; the quorum is not affected,
 //! because the new server promotes itself once it runs; both calls can be repeated.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
+
 use anyhow::{Context as _, Result, ensure};
 use apiserver::rest::DenyList as _;
 use controllers::joining::ClusterApi;
@@ -11,11 +16,8 @@ use jiff::Timestamp;
 use proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 use server::version::ENGRAM_VERSION;
-use std::collections::BTreeMap;
-use std::net::IpAddr;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, Instant};
 
+use super::clock::CLOCK_SKEW_MAX_S;
 use super::context::{ServerContext, StartStage};
 use super::flags::parse_server_name;
 use super::keys::Keyring;
@@ -27,7 +29,6 @@ use super::{probe, token};
 
 pub(crate) const CHECK_CALL: &str = "v1/check-join";
 pub(crate) const ADD_CALL: &str = "v1/join";
-pub(crate) const CLOCK_SKEW_MAX_S: u64 = 30;
 /// How long the ports of a joining server may be closed while it restarts without its token.
 const RESTART_GRACE: Duration = Duration::from_secs(3);
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);

@@ -14,16 +14,15 @@ use system::confirm::ConfirmFlags;
 use system::help;
 use tokio::time::{Instant, sleep};
 
-use super::ca::CaName;
 use super::distribution::CommittedKeyring;
-use super::keyring::Keyring;
-use super::stages::{RotationStage, RotationTarget};
 use super::store_clients::{self, IssuedCertificate};
-use super::{kubeconfig, nodes, now_s, secrets};
+use super::{kubeconfig, nodes, secrets};
+use crate::clock::now_s;
 use crate::flags::parse_lifetime;
 use crate::folder::LocalServer;
-use crate::maintenance::list_left_behind;
+use crate::keys::{CaName, Keyring, RotationStage, RotationTarget};
 use crate::management::CallError;
+use crate::roster::list_left_behind;
 use crate::token;
 
 /// The time in which the parts of a server reload their files.

@@ -9,12 +9,9 @@ use anyhow::Result;
 use credentials::Certificate;
 use tokio::time::{Instant, sleep};
 
-use super::ca::CaName;
-use super::issue::write_pki;
-use super::keyring::Keyring;
-use super::paths::PkiPaths;
-use super::{format_time, now_s};
+use crate::clock::{format_time, now_s};
 use crate::folder::LocalServer;
+use crate::keys::{CaName, Keyring, PkiPaths, write_pki};
 
 /// The wall clock is polled, because a timer notices neither a suspension nor a step of the clock.
 const CLOCK_INTERVAL: Duration = Duration::from_millis(500);

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum HolderKind {
+pub(crate) enum HolderKind {
     /// All client certificates of a user of Kubernetes, such as those from `kubeconfig`
     User,
     /// All certificates that `credentials` has issued for a name
@@ -23,23 +23,23 @@ pub(super) enum HolderKind {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Revocation {
-    pub(super) kind: HolderKind,
-    pub(super) name: String,
+pub(crate) struct Revocation {
+    pub(crate) kind: HolderKind,
+    pub(crate) name: String,
     /// The Unix time of the command, or a later time that exceeds that of the former entry.
-    pub(super) changed_at_ms: i64,
-    pub(super) is_undone: bool,
+    pub(crate) changed_at_ms: i64,
+    pub(crate) is_undone: bool,
     /// The credentials that were issued afterwards: the digests of a user's certificates, or an
     /// application's users in the store.
-    pub(super) reissued: BTreeSet<String>,
+    pub(crate) reissued: BTreeSet<String>,
 }
 
 /// The entries by their keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Revocations(BTreeMap<String, Revocation>);
+pub(crate) struct Revocations(BTreeMap<String, Revocation>);
 
 impl HolderKind {
-    pub(super) fn as_str(self) -> &'static str {
+    pub(crate) fn as_str(self) -> &'static str {
         match self {
             Self::User => "user",
             Self::Application => "application",
@@ -47,14 +47,14 @@ impl HolderKind {
         }
     }
 
-    pub(super) fn key_of(self, name: &str) -> String {
+    pub(crate) fn key_of(self, name: &str) -> String {
         format!("{}/{name}", self.as_str())
     }
 }
 
 impl Revocation {
     /// Keeps the later entry. Of two entries with the same time, a revocation outranks its undoing.
-    pub(super) fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
         let rank = |entry: &Self| (entry.changed_at_ms, !entry.is_undone);
         match rank(&other).cmp(&rank(self)) {
             std::cmp::Ordering::Greater => *self = other,
@@ -65,7 +65,7 @@ impl Revocation {
 }
 
 impl Revocations {
-    pub(super) fn merge(&mut self, entries: impl IntoIterator<Item = Revocation>) {
+    pub(crate) fn merge(&mut self, entries: impl IntoIterator<Item = Revocation>) {
         for entry in entries {
             let key = entry.kind.key_of(&entry.name);
             self.0.entry(key).or_insert_with(|| entry.clone()).merge(entry);
@@ -73,25 +73,25 @@ impl Revocations {
     }
 
     /// Returns all entries, including those that were undone.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Revocation> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Revocation> {
         self.0.values()
     }
 
-    pub(super) fn contains(&self, entry: &Revocation) -> bool {
+    pub(crate) fn contains(&self, entry: &Revocation) -> bool {
         self.0.get(&entry.kind.key_of(&entry.name)) == Some(entry)
     }
 
     /// Returns the revocation that is in force for a name.
-    pub(super) fn find(&self, kind: HolderKind, name: &str) -> Option<&Revocation> {
+    pub(crate) fn find(&self, kind: HolderKind, name: &str) -> Option<&Revocation> {
         self.0.get(&kind.key_of(name)).filter(|entry| !entry.is_undone)
     }
 
-    pub(super) fn denies(&self, kind: HolderKind, name: &str, credential: &str) -> bool {
+    pub(crate) fn denies(&self, kind: HolderKind, name: &str, credential: &str) -> bool {
         self.find(kind, name).is_some_and(|entry| !entry.reissued.contains(credential))
     }
 
     /// Returns a revocation that outranks the present entry, whatever the clock shows.
-    pub(super) fn build_next(&self, kind: HolderKind, name: &str) -> Revocation {
+    pub(crate) fn build_next(&self, kind: HolderKind, name: &str) -> Revocation {
         let former_ms = self.0.get(&kind.key_of(name)).map_or(0, |entry| entry.changed_at_ms);
         Revocation {
             kind,

@@ -12,14 +12,14 @@ use credentials::{CertificateRequest, pem};
 use hyper::Uri;
 use system::help;
 
-use super::ca::{CLIENT_AUTH, CaName};
-use super::deny_list;
-use super::issue::{ADMIN_USER, CONTROLLERS_USER, KUBELET_CLIENT_USER};
-use super::keyring::Keyring;
-use super::revocation::HolderKind;
 use super::store_clients::IssuedCertificate;
+use crate::deny_list;
 use crate::flags::parse_lifetime;
 use crate::folder::LocalServer;
+use crate::keys::{
+    ADMIN_USER, CLIENT_AUTH, CONTROLLERS_USER, CaName, KUBELET_CLIENT_USER, Keyring,
+};
+use crate::revocation::HolderKind;
 
 pub(super) const RECORDS: &str = "kubeconfigs/";
 

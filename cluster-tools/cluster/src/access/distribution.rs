@@ -18,12 +18,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, from_value, to_value};
 use tokio::task::block_in_place;
 
-use super::issue::write_pki;
-use super::keyring::Keyring;
 use super::secrets;
-use super::stages::RotationTarget;
 use crate::context::{ServerContext, StartStage};
 use crate::folder::LocalServer;
+use crate::keys::{Keyring, RotationTarget, write_pki};
 use crate::management::reject;
 use crate::records::StoreClient;
 use crate::settings::ServerRecord;

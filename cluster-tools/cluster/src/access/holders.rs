@@ -4,15 +4,15 @@
 use anyhow::{Context as _, Result};
 use system::help;
 
-use super::ca::CaName;
-use super::keyring::Keyring;
-use super::revocation::{HolderKind, Revocations};
 use super::revoke::{LATE_SERVERS, NODE_KEYS};
-use super::store_clients::{CredentialsRecord, IssuedCertificate};
-use super::{deny_list, format_time, kubeconfig, nodes, now_s, store_clients};
+use super::store_clients::{self, CredentialsRecord, IssuedCertificate};
+use super::{kubeconfig, nodes};
+use crate::clock::{format_time, now_s};
 use crate::folder::LocalServer;
+use crate::keys::{CaName, Keyring};
 use crate::records::StoreClient;
-use crate::token;
+use crate::revocation::{HolderKind, Revocations};
+use crate::{deny_list, token};
 
 const UNKNOWN: &str = "
 This list cannot show:

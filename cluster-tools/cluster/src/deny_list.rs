@@ -19,17 +19,17 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
-use super::issue::write_if_changed;
+use super::context::{ServerContext, StartStage};
+use super::folder::{LocalServer, ServerFolder};
+use super::keys::write_if_changed;
+use super::records::StoreClient;
 use super::revocation::{HolderKind, Revocation, Revocations};
-use crate::context::{ServerContext, StartStage};
-use crate::folder::{LocalServer, ServerFolder};
-use crate::maintenance::{list_known_servers, read_records};
-use crate::records::StoreClient;
-use crate::settings::ServerRecord;
+use super::roster::{list_known_servers, read_records};
+use super::settings::ServerRecord;
 
 /// The management call that merges entries into a server's copy, and returns that copy.
 pub(crate) const REVOCATIONS_CALL: &str = "v1/revocations";
-pub(super) const NODE_USER_PREFIX: &str = "system:node:";
+pub(crate) const NODE_USER_PREFIX: &str = "system:node:";
 const RECORDS: &str = "revoked/";
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -162,7 +162,7 @@ async fn synchronize(context: &ServerContext) -> Result<()> {
 }
 
 /// Merges an entry into its record. Needs a quorum.
-pub(super) async fn write_record(store: &StoreClient, entry: &Revocation) -> Result<()> {
+pub(crate) async fn write_record(store: &StoreClient, entry: &Revocation) -> Result<()> {
     let key = format!("{RECORDS}{}", entry.kind.key_of(&entry.name));
     let writing = async {
         loop {
@@ -184,16 +184,16 @@ pub(super) async fn write_record(store: &StoreClient, entry: &Revocation) -> Res
 
 /// The responses of all servers to [`REVOCATIONS_CALL`].
 #[derive(Default)]
-pub(super) struct ServerCopies {
-    pub(super) merged: Revocations,
+pub(crate) struct ServerCopies {
+    pub(crate) merged: Revocations,
     /// The names of the servers that enforce the entries.
-    pub(super) enforcing: Vec<String>,
+    pub(crate) enforcing: Vec<String>,
     /// A line for each of the other servers, with the cause.
-    pub(super) failures: Vec<String>,
+    pub(crate) failures: Vec<String>,
 }
 
 /// Gives entries to all servers, and collects their copies.
-pub(super) async fn exchange(local: &LocalServer, entries: &[Revocation]) -> ServerCopies {
+pub(crate) async fn exchange(local: &LocalServer, entries: &[Revocation]) -> ServerCopies {
     let calls = list_known_servers(local).await.into_iter().map(|server| async move {
         let reply = call_server(local, &server, entries).await;
         (server.name, reply)
@@ -221,14 +221,14 @@ async fn call_server(
 }
 
 /// Reads the entries of the local server and of the store. Needs a quorum.
-pub(super) async fn read(local: &LocalServer, store: &StoreClient) -> Result<Revocations> {
+pub(crate) async fn read(local: &LocalServer, store: &StoreClient) -> Result<Revocations> {
     let mut entries = read_file(&local.folder)?;
     entries.merge(store.list(RECORDS, false).await?);
     Ok(entries)
 }
 
 /// Exempts a new credential from the revocation of its name, if there is one.
-pub(super) async fn exempt(
+pub(crate) async fn exempt(
     local: &LocalServer,
     store: &StoreClient,
     revocation: Option<&Revocation>,

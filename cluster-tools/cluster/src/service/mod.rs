@@ -4,6 +4,8 @@
 //! Invariant: before it has authenticated, a connection costs a bounded time and a small buffer,
 //! and counts against the port's limit on connections.
 
+mod routes;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +25,12 @@ use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
-use super::{
+use super::context::{ServerContext, StartStage};
+use super::keys::CaName;
+use super::management::{
     CALL_TIMEOUT, CallError, CallRequest, CallResponse, JOIN_BYTE, MESSAGE_BYTES_MAX, MUTUAL_BYTE,
-    PROBE_BYTE, read_message, routes, write_message,
+    PROBE_BYTE, read_message, write_message,
 };
-use crate::context::{ServerContext, StartStage};
-use crate::keys::CaName;
 
 /// The timeout for a client's first byte, and again for its handshake and request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,9 +11,9 @@ use api_storage::storage::{PageRequest, Revision, Storage, StoredValue};
 use futures::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
-use super::keyring::Keyring;
 use crate::context::{ServerContext, StartStage};
 use crate::folder::LocalServer;
+use crate::keys::Keyring;
 use crate::management::reject;
 
 pub(super) const REWRITE_CALL: &str = "v1/rewrite-secrets";
