@@ -19,7 +19,6 @@ use tokio::sync::watch;
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
-use super::context::{ServerContext, StartStage};
 use super::folder::{LocalServer, ServerFolder};
 use super::keys::write_if_changed;
 use super::records::StoreClient;
@@ -128,20 +127,26 @@ impl DenyList for ServerDenyList {
 }
 
 /// Keeps the server's copy, its file and the store's records equal, until the future is dropped.
-pub(crate) async fn follow_deny_list(context: Arc<ServerContext>) -> Result<()> {
-    context.wait_for(StartStage::StoreReady).await;
+pub(crate) async fn follow(
+    list: &Arc<ServerDenyList>,
+    local: &LocalServer,
+    member: &Arc<Member>,
+) -> Result<()> {
     loop {
         sleep(FOLLOW_INTERVAL).await;
-        if let Err(error) = synchronize(&context).await {
+        if let Err(error) = synchronize(Arc::clone(list), local, Arc::clone(member)).await {
             tracing::warn!(error = format!("{error:#}"), "cannot save the deny-list");
             sleep(RETRY_INTERVAL).await;
         }
     }
 }
 
-async fn synchronize(context: &ServerContext) -> Result<()> {
-    let member = Arc::clone(context.member.get().context("the member has not started")?);
-    let list = Arc::clone(&context.deny_list);
+async fn synchronize(
+    list: Arc<ServerDenyList>,
+    local: &LocalServer,
+    member: Arc<Member>,
+) -> Result<()> {
+    let store = StoreClient::in_process(&member);
     let reading = tokio::task::spawn_blocking(move || {
         let mut stored = Revocations::default();
         stored.merge(read_records(member.reader(), RECORDS)?);
@@ -152,9 +157,9 @@ async fn synchronize(context: &ServerContext) -> Result<()> {
     });
     let (missing, saved) = reading.await??;
     for entry in &missing {
-        if let Err(error) = write_record(&context.store()?, entry).await {
+        if let Err(error) = write_record(&store, entry).await {
             // A store that is full cannot bring the entries to a server that has returned.
-            exchange(&context.local, &missing).await;
+            exchange(local, &missing).await;
             return Err(error);
         }
     }

@@ -119,7 +119,9 @@ async fn execute(matches: &ArgMatches) -> Result<()> {
         ClusterAction::Access => access::print_access(&folder.open()?).await,
         ClusterAction::Revoke(command) => command.run(&folder.open()?).await,
         ClusterAction::Rotate(command) => command.run(&folder.open()?).await,
-        ClusterAction::Maintenance(command) => command.run(&folder, matches).await,
+        ClusterAction::Maintenance(command) => {
+            setup::start_prepared(&folder, command.run(&folder, matches).await?).await
+        }
         ClusterAction::Token(command) => command.run(&folder.open()?).await,
     }
 }

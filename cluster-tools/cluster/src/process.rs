@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::{encrypt_adopted_secrets, keep_renewed};
 use super::banner::Banner;
 use super::context::{PROGRESS_INTERVAL, ServerContext, StartStage};
-use super::deny_list::{ServerDenyList, follow_deny_list};
+use super::deny_list::{self, ServerDenyList};
 use super::folder::{LocalServer, NeedsOperator, ServerPhase, save_phase};
 use super::maintenance::monitor;
 use super::parts::{KubernetesParts, ServerParts};
@@ -156,6 +156,12 @@ fn start_tasks(context: &Arc<ServerContext>) {
     context.spawn(follow_deny_list(Arc::clone(context)));
     context.spawn(report_waiting(Arc::clone(context)));
     monitor::start(context);
+}
+
+async fn follow_deny_list(context: Arc<ServerContext>) -> Result<()> {
+    context.wait_for(StartStage::StoreReady).await;
+    let member = context.member.get().context("the member has not started")?;
+    deny_list::follow(&context.deny_list, &context.local, member).await
 }
 
 async fn report_waiting(context: Arc<ServerContext>) -> Result<()> {

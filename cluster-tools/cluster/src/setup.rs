@@ -17,7 +17,7 @@ use super::config_file::GivenSettings;
 use super::flags::SetupFlags;
 use super::folder::{FolderLock, LocalServer, ServerFolder, ServerPhase, ServerState};
 use super::keys::Keyring;
-use super::maintenance::{adopt, workspace};
+use super::maintenance::{PreparedFolder, adopt, wait_until_resumed, workspace};
 use super::parts::ServerParts;
 use super::probe::ServerPorts;
 use super::process;
@@ -44,7 +44,9 @@ impl InitCommand {
         }
         if let Some(root) = &self.adopt {
             drop(launch);
-            return adopt::run(root, &folder, given, self.confirm, self.setup.foreground).await;
+            let prepared =
+                adopt::run(root, &folder, given, self.confirm, self.setup.foreground).await?;
+            return start_prepared(&folder, prepared).await;
         }
         adopt::ensure_nothing_to_adopt(&folder)?;
         let flags = given.read()?;
@@ -53,6 +55,28 @@ impl InitCommand {
         let state = ServerState::new(ServerPhase::Creating, server, cluster, given);
         let local = launch.discard_on_error(launch.create(state, &Keyring::generate()?))?;
         launch.start(local).await
+    }
+}
+
+/// Starts or awaits the server after a recovery, restore or adoption, unless that was a dry run.
+pub(crate) async fn start_prepared(
+    folder: &ServerFolder,
+    prepared: Option<PreparedFolder>,
+) -> Result<()> {
+    match prepared {
+        None => Ok(()),
+        Some(PreparedFolder::Stopped { foreground }) => {
+            let mut launch = ServerLaunch::new(folder, foreground)?;
+            launch.banner.invites = true;
+            launch.start(folder.read_server()?).await
+        }
+        Some(PreparedFolder::Resuming) => {
+            let local = folder.open()?;
+            let banner = Banner { began: Instant::now(), invites: true };
+            wait_until_resumed(&local).await?;
+            banner.print(&local, "The running server has restarted.").await;
+            Ok(())
+        }
     }
 }
 

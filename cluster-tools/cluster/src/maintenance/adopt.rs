@@ -10,7 +10,7 @@ use system::confirm::ConfirmFlags;
 use system::service::{has_systemd, systemctl};
 
 use super::packaged::PackagedControlPlane;
-use super::refound::{NewStore, start_server};
+use super::refound::{NewStore, PreparedFolder};
 use super::workspace::{Workspace, is_locked};
 use crate::config_file::GivenSettings;
 use crate::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
@@ -37,14 +37,14 @@ pub(crate) fn ensure_nothing_to_adopt(folder: &ServerFolder) -> Result<()> {
     Ok(())
 }
 
-/// Adopts the control plane that is installed below `root`, and starts the server.
+/// Adopts the control plane that is installed below `root`. Returns `None` after a dry run.
 pub async fn run(
     root: &Path,
     folder: &ServerFolder,
     given: GivenSettings,
     confirm: ConfirmFlags,
     foreground: bool,
-) -> Result<()> {
+) -> Result<Option<PreparedFolder>> {
     let (old, workspace) = (PackagedControlPlane(root), Workspace::open(folder)?);
     folder.ensure_unused()?;
     let staged = stage(&old, &workspace, given);
@@ -62,18 +62,18 @@ pub async fn run(
     let api_port = if is_running { 0 } else { server.api_port };
     ServerPorts::open(&crate::settings::ServerRecord { api_port, ..server.clone() })?;
     if !confirm.confirm(&describe_plan(&old, &staged, has_units))? {
-        return Ok(());
+        return Ok(None);
     }
     let copied = copy_data(&old, &staged, has_units).await;
     if copied.is_err() && has_units && is_running {
         let restarted = systemctl(&["start", TARGET]).await;
-        return copied.context(
+        return copied.map(|()| None).context(
             restarted.map_or_else(|it| it.to_string(), |_| format!("{TARGET} runs again")),
         );
     }
     copied?;
     workspace.commit().await?;
-    start_server(folder, false, foreground).await
+    Ok(Some(PreparedFolder::Stopped { foreground }))
 }
 
 fn stage(

@@ -29,6 +29,7 @@ use clap::{ArgMatches, Subcommand};
 use super::folder::ServerFolder;
 
 pub(crate) use self::archived::{find_encryption, follow_keys};
+pub(crate) use self::refound::{PreparedFolder, wait_until_resumed};
 pub(crate) use self::status::ClusterHealth;
 
 #[derive(Subcommand)]
@@ -48,12 +49,17 @@ pub(crate) enum MaintenanceCommand {
 }
 
 impl MaintenanceCommand {
-    pub async fn run(self, folder: &ServerFolder, matches: &ArgMatches) -> Result<()> {
+    /// Runs the command, which may leave a folder whose server must start.
+    pub async fn run(
+        self,
+        folder: &ServerFolder,
+        matches: &ArgMatches,
+    ) -> Result<Option<PreparedFolder>> {
         match self {
-            Self::Status(command) => command.run(&folder.open()?).await,
-            Self::Remove(command) => command.run(&folder.open()?).await,
+            Self::Status(command) => command.run(&folder.open()?).await.map(|()| None),
+            Self::Remove(command) => command.run(&folder.open()?).await.map(|()| None),
             Self::Recover(command) => command.run(folder).await,
-            Self::Backup(command) => command.run(&folder.open()?).await,
+            Self::Backup(command) => command.run(&folder.open()?).await.map(|()| None),
             Self::Restore(command) => command.run(folder, matches).await,
         }
     }

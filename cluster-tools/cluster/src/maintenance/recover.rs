@@ -10,7 +10,7 @@ use clap::Args;
 use system::confirm::ConfirmFlags;
 use system::help;
 
-use super::refound::{NewStore, start_server};
+use super::refound::{NewStore, PreparedFolder};
 use super::survey::{Contact, Survey};
 use super::workspace::Workspace;
 use crate::deny_list::ServerDenyList;
@@ -33,7 +33,7 @@ pub(crate) struct RecoverCommand {
 }
 
 impl RecoverCommand {
-    pub(super) async fn run(self, folder: &ServerFolder) -> Result<()> {
+    pub(super) async fn run(self, folder: &ServerFolder) -> Result<Option<PreparedFolder>> {
         let mut workspace = Workspace::open(folder)?;
         let (local, resumes) = (folder.open()?, workspace.has_running_server());
         let has_data = folder.has_member() && local.state.phase != ServerPhase::Joining;
@@ -47,18 +47,14 @@ impl RecoverCommand {
             let step =
                 format!("Start {}, which is the only server and needs no recovery.", own.name);
             let starts = self.confirm.confirm(&[step])?;
-            return if starts {
-                start_server(folder, false, self.foreground).await
-            } else {
-                Ok(())
-            };
+            return Ok(starts.then_some(PreparedFolder::Stopped { foreground: self.foreground }));
         }
         help::print_stdout(&check(&local, &survey)?);
         let mut state = local.state.clone();
         (state.phase, state.server.id) = (ServerPhase::Member, ServerRecord::new_id());
         let staged = workspace.stage(state, &Keyring::load(&folder.0)?)?;
         if !self.confirm.confirm(&describe_plan(&local, &survey))? {
-            return Ok(());
+            return Ok(None);
         }
         if !self.confirm.yes {
             // The quorum may have come back while the user was reading the plan.
@@ -71,7 +67,7 @@ impl RecoverCommand {
             .await?;
         collect_revocations(&local, &survey).await.save_in(&staged.folder)?;
         workspace.commit().await?;
-        start_server(folder, resumes, self.foreground).await
+        Ok(Some(PreparedFolder::new(resumes, self.foreground)))
     }
 }
 

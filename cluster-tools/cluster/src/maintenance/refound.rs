@@ -1,4 +1,4 @@
-//! Builds and starts a cluster of one server from the data of a former cluster.
+//! Builds a cluster of one server from the data of a former cluster.
 //!
 //! Invariants: the source is only read; the new store has a new cluster ID, so the former members
 //! cannot overwrite it.
@@ -23,17 +23,30 @@ use store_rocks::{RocksEngines, RocksOptions};
 
 use super::remove::ENDPOINT_LEASES;
 use super::survey::Contact;
-use crate::banner::Banner;
-use crate::folder::{LocalServer, ServerFolder};
+use crate::folder::LocalServer;
 use crate::records::{DEFAULTS_RECORD, PREFIX, build_put, server_key};
 use crate::roster::{EPOCH_RECORD, Epoch, Roster, distinct_addresses};
 use crate::settings::ServerRecord;
-use crate::setup::ServerLaunch;
 use crate::token;
 
 const NODE_TOKENS: &str = "/registry/secrets/kube-system/bootstrap-token-";
 const READY_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A folder that holds the data of its server, and that is no longer locked by the command.
+#[must_use]
+pub(crate) enum PreparedFolder {
+    /// The caller must start the server.
+    Stopped { foreground: bool },
+    /// The server was paused, and starts again by itself.
+    Resuming,
+}
+
+impl PreparedFolder {
+    pub(super) fn new(resumes: bool, foreground: bool) -> Self {
+        if resumes { Self::Resuming } else { Self::Stopped { foreground } }
+    }
+}
 
 /// The store of a staged server, before it is filled.
 pub(super) struct NewStore<'a> {
@@ -109,26 +122,16 @@ impl NewStore<'_> {
     }
 }
 
-/// Starts the server in a folder, or waits for it if it `resumes` by itself after a pause.
-pub(super) async fn start_server(
-    folder: &ServerFolder,
-    resumes: bool,
-    foreground: bool,
-) -> Result<()> {
-    if !resumes {
-        let mut launch = ServerLaunch::new(folder, foreground)?;
-        launch.banner.invites = true;
-        return launch.start(folder.read_server()?).await;
-    }
-    let (local, began) = (folder.open()?, Instant::now());
-    while !Contact::make(&local, local.state.server.clone()).await.is_serving() {
+/// Waits until a server serves clients again after a pause.
+pub(crate) async fn wait_until_resumed(local: &LocalServer) -> Result<()> {
+    let began = Instant::now();
+    while !Contact::make(local, local.state.server.clone()).await.is_serving() {
         ensure!(
             began.elapsed() < READY_TIMEOUT,
             "the data is in place, but the server is not ready: see its log"
         );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Banner { began, invites: true }.print(&local, "The running server has restarted.").await;
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use system::confirm::ConfirmFlags;
 
 use super::archived::fetch_cluster;
 use super::backup::Manifest;
-use super::refound::{NewStore, start_server};
+use super::refound::{NewStore, PreparedFolder};
 use super::survey::Contact;
 use super::workspace::Workspace;
 use crate::clock::format_time;
@@ -50,7 +50,11 @@ pub(crate) struct RestoreCommand {
 }
 
 impl RestoreCommand {
-    pub(super) async fn run(self, folder: &ServerFolder, matches: &ArgMatches) -> Result<()> {
+    pub(super) async fn run(
+        self,
+        folder: &ServerFolder,
+        matches: &ArgMatches,
+    ) -> Result<Option<PreparedFolder>> {
         let source = self.source.to_string_lossy();
         let failed = || {
             format!(
@@ -105,7 +109,7 @@ impl RestoreCommand {
             plan.push(format!("Stop {}. They can then join again.", join_names(running)));
         }
         if !self.confirm.confirm(&plan)? {
-            return Ok(());
+            return Ok(None);
         }
         let revisions =
             contacts.iter().filter_map(|it| it.reply.as_ref().ok()).map(|it| it.revision);
@@ -118,7 +122,7 @@ impl RestoreCommand {
             })
             .with_context(failed)?;
         workspace.commit().await?;
-        start_server(folder, resumes, self.setup.foreground).await
+        Ok(Some(PreparedFolder::new(resumes, self.setup.foreground)))
     }
 }
 
