@@ -15,6 +15,7 @@ mod config_file;
 mod context;
 mod control_plane;
 mod deny_list;
+mod fixtures;
 mod flags;
 mod folder;
 mod join;

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
 use proto::etcdserverpb as pb;
@@ -145,14 +145,35 @@ impl StoreClient {
         value: &impl Serialize,
         revision: i64,
     ) -> Result<bool> {
+        let put = pb::request_op::Request::RequestPut(build_put(name, value)?);
+        self.change_if(name, put, revision).await
+    }
+
+    /// Deletes the record of a server, unless another server has taken its name.
+    pub(crate) async fn delete_server(&self, server: &ServerRecord) -> Result<()> {
+        let name = server_key(&server.name);
+        let stored = self.get::<ServerRecord>(&name).await?;
+        let Some(stored) = stored.filter(|it| it.value.id == server.id) else { return Ok(()) };
+        let request = pb::DeleteRangeRequest { key: key_of(&name).into(), ..Default::default() };
+        let delete = pb::request_op::Request::RequestDeleteRange(request);
+        let is_deleted = self.change_if(&name, delete, stored.revision).await?;
+        ensure!(is_deleted, "the record of {} has just changed", server.name);
+        Ok(())
+    }
+
+    async fn change_if(
+        &self,
+        name: &str,
+        change: pb::request_op::Request,
+        revision: i64,
+    ) -> Result<bool> {
         let compare = pb::Compare {
             key: key_of(name).into(),
             target: pb::compare::CompareTarget::Mod.into(),
             target_union: Some(pb::compare::TargetUnion::ModRevision(revision)),
             ..Default::default()
         };
-        let put = pb::request_op::Request::RequestPut(build_put(name, value)?);
-        let success = vec![pb::RequestOp { request: Some(put) }];
+        let success = vec![pb::RequestOp { request: Some(change) }];
         let request = pb::TxnRequest { compare: vec![compare], success, failure: Vec::new() };
         Ok(unpack(self.kv().txn(request).await)?.succeeded)
     }

@@ -50,6 +50,19 @@ pub(crate) struct RosterEntry {
     pub(crate) is_voter: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("no server is named {name:?}; the servers are {known}")]
+pub(crate) struct UnknownServer {
+    name: String,
+    known: String,
+}
+
+impl UnknownServer {
+    pub(crate) fn new(name: &str, servers: &[ServerRecord]) -> Self {
+        Self { name: name.to_owned(), known: join_names(servers) }
+    }
+}
+
 impl Roster {
     /// Returns the roster of a cluster whose only server has not started yet.
     pub(crate) fn alone(server: ServerRecord, ids: raft::Identity, epoch: Epoch) -> Self {

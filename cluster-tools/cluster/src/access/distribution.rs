@@ -13,11 +13,14 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use api_storage::encryption::EncryptionConfiguration;
 use futures::future::try_join_all;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, from_value, to_value};
 use tokio::task::block_in_place;
 
+use super::rotation_plan::{
+    KeyringRecord, KeyringState, KeyringView, RotationRejection, check_successor, check_voters,
+};
 use super::secrets;
 use crate::context::{ServerContext, StartStage};
 use crate::folder::LocalServer;
@@ -33,25 +36,6 @@ const INSTALL_CALL: &str = "v1/install-keyring";
 pub(crate) const CALLS: [&str; 4] = [STATE_CALL, PROPOSE_CALL, INSTALL_CALL, secrets::REWRITE_CALL];
 const RECORD: &str = "keyring";
 const PROPOSAL_PREFIX: &str = "keyring-proposed-";
-const CONFLICT: &str = "another command is rotating keys at the same time";
-
-/// The store's record of the committed keyring. The first rotation creates it.
-#[derive(Serialize, Deserialize)]
-struct KeyringRecord {
-    generation: u64,
-    digest: String,
-    /// The rotation that has begun, until all servers and nodes have completed its last stage.
-    rotating: Option<RotationTarget>,
-}
-
-/// The keyring that a server has installed.
-#[derive(Serialize, Deserialize)]
-struct KeyringState {
-    generation: u64,
-    digest: String,
-    /// The time since the server saved this keyring.
-    age_s: u64,
-}
 
 /// A command's view of the committed keyring.
 pub(super) struct CommittedKeyring<'a> {
@@ -64,31 +48,22 @@ pub(super) struct CommittedKeyring<'a> {
 
 impl<'a> CommittedKeyring<'a> {
     /// Finds the committed keyring, and changes nothing. *Errors*: a server does not respond.
-    pub(super) async fn read(local: &'a LocalServer) -> Result<Self> {
+    pub(super) async fn read(local: &'a LocalServer, target: RotationTarget) -> Result<Self> {
         let store = local.store().await?;
         let record =
             store.get::<KeyringRecord>(RECORD).await.context("the cluster has no quorum")?;
         let servers = list_all_servers(&store).await?;
         let states: Vec<KeyringState> = call_all(local, &servers, STATE_CALL, &()).await?;
-        let (mut keyring, mut rotating) = (Keyring::load(&local.folder.0)?, None);
-        // After a restore or a recovery, the record may name a keyring that no server has. The
-        // newest keyring of the servers then takes its place.
-        if let Some(KeyringRecord { digest, rotating: recorded, generation }) =
-            record.as_ref().map(|it| &it.value)
-        {
-            let proposal = proposal_path(&local.folder.0, digest);
-            if *generation > keyring.generation && proposal.exists() {
-                keyring = Keyring::read(&proposal)?;
-            }
-            rotating = recorded.filter(|_| keyring.digest() == *digest);
-        }
-        for (server, state) in servers.iter().zip(states) {
-            let is_known =
-                state.generation < keyring.generation || state.digest == keyring.digest();
-            ensure!(is_known, "the server {:?} has newer keys: run the command there", server.name);
-        }
-        let rotating = keyring.unfinished_rotation().or(rotating);
-        Ok(Self { local, keyring, rotating, revision: record.map_or(0, |it| it.revision) })
+        let revision = record.as_ref().map_or(0, |it| it.revision);
+        let record = record.map(|it| it.value);
+        let installed = Keyring::load(&local.folder.0)?;
+        let pending = record.as_ref().filter(|it| it.generation > installed.generation);
+        let path = pending.map(|it| proposal_path(&local.folder.0, &it.digest));
+        let proposal = path.filter(|it| it.exists()).map(|it| Keyring::read(&it)).transpose()?;
+        let states = servers.into_iter().map(|it| it.name).zip(states).collect();
+        let (keyring, rotating) =
+            KeyringView { record, installed, proposal, states }.decide(target)?;
+        Ok(Self { local, keyring, rotating, revision })
     }
 
     /// Gives the next generation to all servers, which do not use it before [`Self::commit`].
@@ -114,7 +89,9 @@ impl<'a> CommittedKeyring<'a> {
         if find_revision().await?.is_none() {
             store.put_if(RECORD, &record, self.revision).await?;
         }
-        self.revision = find_revision().await?.map_or_else(|| reject(CONFLICT), Ok)?;
+        self.revision = find_revision()
+            .await?
+            .map_or_else(|| reject(RotationRejection::Conflict.to_string()), Ok)?;
         Ok(())
     }
 
@@ -136,13 +113,7 @@ impl<'a> CommittedKeyring<'a> {
 /// Lists the servers. *Errors*: a voter is not among them, so that new CAs would cut it off.
 async fn list_all_servers(store: &StoreClient) -> Result<Vec<ServerRecord>> {
     let (members, servers) = (store.members().await?, store.servers().await?);
-    for member in members.iter().filter(|it| !it.is_learner) {
-        ensure!(
-            servers.iter().any(|it| member.peer_urls.contains(&it.peer_url())),
-            "the store's member {:x} belongs to no server: see `engram ctl member list`",
-            member.id
-        );
-    }
+    check_voters(&members, &servers)?;
     Ok(servers)
 }
 
@@ -178,7 +149,7 @@ pub(crate) async fn serve_call(context: &ServerContext, call: &str, body: Value)
             let keyring = read_keyring()?;
             let record = context.store()?.get::<KeyringRecord>(RECORD).await?;
             if record.is_none_or(|record| record.value.digest != keyring.digest()) {
-                return reject(CONFLICT);
+                return reject(RotationRejection::Conflict.to_string());
             }
             block_in_place(|| install_locally(context, &keyring))?;
         }
@@ -197,14 +168,7 @@ fn install_locally(context: &ServerContext, new: &Keyring) -> Result<()> {
     let folder = &context.local.folder.0;
     let old = Keyring::load(folder)?;
     if old.digest() != new.digest() {
-        if new.generation <= old.generation {
-            return reject(CONFLICT);
-        }
-        if let Some(key) =
-            old.encryption_keys().find(|key| new.encryption_keys().all(|it| it != *key))
-        {
-            return reject(format!("it would lose its encryption key {}", key.name));
-        }
+        check_successor(&old, new).or_else(|rejection| reject(rejection.to_string()))?;
         new.save(folder)?;
         tracing::info!(generation = new.generation, "installed a new keyring");
     }

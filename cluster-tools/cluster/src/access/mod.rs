@@ -14,8 +14,11 @@ mod nodes;
 mod renewal;
 mod revoke;
 mod rotate;
+mod rotation_plan;
 mod secrets;
 mod store_clients;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use applications::{CredentialsCommand, print_environment};
 pub(crate) use distribution::{CALLS, serve_call};

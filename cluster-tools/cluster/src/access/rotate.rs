@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use credentials::reload::CHECK_INTERVAL;
 use go_text::duration::print_unsigned;
@@ -15,6 +15,7 @@ use system::help;
 use tokio::time::{Instant, sleep};
 
 use super::distribution::CommittedKeyring;
+use super::rotation_plan::RotationStep;
 use super::store_clients::{self, IssuedCertificate};
 use super::{kubeconfig, nodes, secrets};
 use crate::clock::now_s;
@@ -70,10 +71,7 @@ impl RotateCommand {
     async fn check<'a>(&self, local: &'a LocalServer) -> Result<CommittedKeyring<'a>> {
         let is_used = self.target == RotationTarget::Ca || !local.state.cluster.store_only;
         ensure!(is_used, "a cluster with --store-only does not use this key");
-        let keys = CommittedKeyring::read(local).await?;
-        if let Some(other) = keys.rotating.filter(|other| *other != self.target) {
-            bail!("another rotation has not finished: first repeat {}", other.command());
-        }
+        let keys = CommittedKeyring::read(local, self.target).await?;
         if self.affects_nodes(local) {
             nodes::check_nodes_ready(local).await?;
         }
@@ -112,21 +110,23 @@ impl RotateCommand {
         wait_for(async || keys.commit().await).await?;
         loop {
             let installed_for = self.complete_stage(local, keys).await?;
-            let step = match keys.keyring.stage(self.target) {
-                RotationStage::OneKey if keys.rotating.is_some() => break,
-                RotationStage::OneKey => accept,
-                RotationStage::NewAccepted => switch,
-                RotationStage::NewInUse if self.pause => return Ok(()),
-                RotationStage::NewInUse if installed_for < self.grace() => {
-                    let left = self.grace() - installed_for;
-                    let text = print_unsigned(left);
+            let stage = keys.keyring.stage(self.target);
+            let grace = (!self.pause).then(|| self.grace());
+            let has_begun = keys.rotating.is_some();
+            let step = match RotationStep::decide(stage, has_begun, grace, installed_for) {
+                RotationStep::Finish => break,
+                RotationStep::AcceptNew => accept,
+                RotationStep::UseNew => switch,
+                RotationStep::Pause => return Ok(()),
+                RotationStep::RetireOld { after } if after.is_zero() => retire,
+                RotationStep::RetireOld { after } => {
+                    let text = print_unsigned(after);
                     help::print_stdout(&format!(
                         "Waiting {text}. You can stop, and continue later.\n"
                     ));
-                    sleep(left).await;
+                    sleep(after).await;
                     retire
                 }
-                RotationStage::NewInUse => retire,
             };
             wait_for(async || keys.propose(self.target).await).await?;
             wait_for(async || keys.commit().await).await?;

@@ -3,6 +3,10 @@
 //! Invariants: nothing is changed before all checks have passed; the quorum is not affected,
 //! because the new server promotes itself once it runs; both calls can be repeated.
 
+mod plan;
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,11 +21,10 @@ use proto::etcdserverpb as pb;
 use serde::{Deserialize, Serialize};
 use server::version::ENGRAM_VERSION;
 
-use super::clock::CLOCK_SKEW_MAX_S;
+use self::plan::{JoinPlan, JoinRejection, JoinSite, JoinView, VoterProbe, find_conflict};
 use super::context::{ServerContext, StartStage};
-use super::flags::parse_server_name;
 use super::keys::Keyring;
-use super::maintenance::replace;
+use super::maintenance::{replace, was_removed};
 use super::management::reject;
 use super::records::{StoreClient, find_member, server_key, unpack};
 use super::settings::{ClusterSettings, ServerRecord};
@@ -67,17 +70,6 @@ pub(crate) struct JoinGrant {
     pub(crate) keyring: Keyring,
 }
 
-/// The findings of the checks.
-struct JoinPlan {
-    members: Vec<pb::Member>,
-    running_voters: Vec<ServerRecord>,
-    replaced: Option<ServerRecord>,
-    /// The abandoned joins that hold the new server's name or address.
-    abandoned: Vec<ServerRecord>,
-    /// Whether an earlier attempt of this join has written the server's record.
-    is_recorded: bool,
-}
-
 /// Runs the checks, and changes nothing.
 pub(crate) async fn offer(
     context: &ServerContext,
@@ -106,14 +98,15 @@ pub(crate) async fn add(
 ) -> Result<JoinGrant> {
     let plan = check(context, request, ADD_CALL, remote).await?;
     let (store, server) = (context.store()?, &request.server);
+    // Order: the learners go first, because a learner that returns soon gets a vote.
+    for (old, learner) in &plan.abandoned {
+        if let Some(id) = learner {
+            store.remove_member(*id).await?;
+        }
+        store.delete_server(old).await?;
+    }
     if let Some(old) = &plan.replaced {
         replace::remove_replaced(context, old).await?;
-    }
-    for old in &plan.abandoned {
-        if let Some(learner) = find_member(&plan.members, old) {
-            store.remove_member(learner.id).await?;
-        }
-        store.delete(&server_key(&old.name)).await?;
     }
     let member_id = add_learner(&store, server, plan.is_recorded).await?;
     if !plan.is_recorded {
@@ -172,34 +165,79 @@ async fn check(
     }
     let name = format!("{:.63}", new.name);
     tracing::info!(token_id, %remote, call, name, "a server's join token was used");
-    check_machine(context, request, received_s).or_else(|error| reject(error.to_string()))?;
-    if let Some(raised) = context.member.get().and_then(|it| it.reader().alarms().pop()) {
-        return reject(format!(
-            "the store rejects writes because of the alarm {}: fix its cause or remove its server, \
-             and run `engram ctl alarm disarm`",
-            raised.alarm().as_str_name()
-        ));
+    let alarm = context.member.get().and_then(|it| it.reader().alarms().pop());
+    let site = JoinSite {
+        own: &context.local.state.server,
+        store_only: context.local.state.cluster.store_only,
+        version: ENGRAM_VERSION,
+        now_s: received_s,
+        alarm: alarm.map(|it| it.alarm().as_str_name()),
+        is_name_revoked: context.deny_list.denies_node(&new.name),
+    };
+    // Order: only a valid request causes probes.
+    site.check(request).or_else(|rejection| reject(rejection.to_string()))?;
+    observe(context, request).await?.decide(request).or_else(|rejection| match rejection {
+        JoinRejection::Changed => Err(rejection.into()),
+        _ => reject(rejection.to_string()),
+    })
+}
+
+async fn observe(context: &ServerContext, request: &JoinRequest) -> Result<JoinView> {
+    let store = context.store()?;
+    let new = &request.server;
+    let mut view = JoinView::default();
+    read_membership(&store, &mut view).await?;
+    if !context.local.state.cluster.store_only {
+        let api = ClusterApi::open(&context.local.folder.pki().admin_kubeconfig(), None).await?;
+        view.node_address =
+            api.node(&new.name).await?.and_then(|node| node.address).map(Into::into);
     }
-    let (mut servers, members) = (store.servers().await?, store.members().await?);
-    check_worker_name(context, new, &servers).await?;
-    let replaced = replace::take_replaced(context, request, &mut servers).await?;
-    let is_voter = |it: &ServerRecord| find_member(&members, it).is_some_and(|it| !it.is_learner);
-    let mut abandoned = Vec::new();
-    for old in servers.iter().filter(|old| old.id != new.id) {
-        let Some((flag, taken)) = find_conflict(old, new) else { continue };
-        if is_voter(old) || is_still_joining(old, new).await {
-            return reject(format!(
-                "{taken} is taken by the server {:?} at {}: choose another {flag}, or add \
-                 --replace {} if that server is gone",
-                old.name, old.address, old.name
-            ));
+    let (replaced, others) = view.split_replaced(request);
+    if let Some(old) = replaced
+        && !is_reached_by_any(context, &others, &old).await
+    {
+        view.gone.insert(old.id);
+    }
+    let (voters, joiners): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| view.is_voter(it));
+    for old in joiners {
+        if find_conflict(&old, new).is_some() && !is_still_joining(&old, new).await {
+            view.gone.insert(old.id);
         }
-        abandoned.push(old.clone());
     }
-    let voters = servers.iter().filter(|it| is_voter(it)).cloned().collect();
-    let running_voters = probe_from_voters(context, voters, new).await?;
-    let is_recorded = servers.iter().any(|old| old.id == new.id);
-    Ok(JoinPlan { members, running_voters, replaced, abandoned, is_recorded })
+    let calls = voters.iter().map(|it| context.local.call(it.api_address(), probe::CALL, new));
+    let replies: Vec<Result<Option<String>>> = join_all(calls).await;
+    for (voter, reply) in voters.into_iter().zip(replies) {
+        let probe = match reply {
+            Ok(None) => VoterProbe::Reaches,
+            Ok(Some(port)) => VoterProbe::ClosedPort(port),
+            Err(error) => VoterProbe::Down(format!("{error:#}")),
+        };
+        view.probes.insert(voter.id, probe);
+    }
+    // The probes can take seconds, in which a learner may get its vote or lose its name.
+    read_membership(&store, &mut view).await?;
+    if let Some(name) = &request.replace {
+        view.is_replaced_removed = was_removed(&store, name).await?;
+    }
+    Ok(view)
+}
+
+async fn read_membership(store: &StoreClient, view: &mut JoinView) -> Result<()> {
+    // Order: the members are read first. While a record is a server's, so is the member.
+    view.members = store.members().await?;
+    view.servers = store.servers().await?;
+    Ok(())
+}
+
+async fn is_reached_by_any(
+    context: &ServerContext,
+    servers: &[ServerRecord],
+    old: &ServerRecord,
+) -> bool {
+    let local = &context.local;
+    let calls =
+        servers.iter().map(|it| local.call::<bool>(it.api_address(), replace::ALIVE_CALL, old));
+    old.id == local.state.server.id || join_all(calls).await.into_iter().flatten().any(|it| it)
 }
 
 /// Returns whether the join of `old`, which has no vote yet, is still in progress.
@@ -213,100 +251,4 @@ async fn is_still_joining(old: &ServerRecord, new: &ServerRecord) -> bool {
         tokio::time::sleep(PROBE_INTERVAL).await;
     }
     true
-}
-
-fn check_machine(context: &ServerContext, request: &JoinRequest, received_s: i64) -> Result<()> {
-    let (own, new) = (&context.local.state.server, &request.server);
-    parse_server_name(&new.name)?;
-    let skew_s = request.now_s.abs_diff(received_s);
-    let direction = if request.now_s > received_s { "ahead of" } else { "behind" };
-    ensure!(
-        skew_s <= CLOCK_SKEW_MAX_S,
-        "this machine's clock is {skew_s}s {direction} that of {:?}: synchronize the clocks",
-        own.name
-    );
-    let release = |version: &str| version.split('.').take(2).map(str::to_owned).collect::<Vec<_>>();
-    ensure!(
-        release(&request.version) == release(ENGRAM_VERSION),
-        "this machine has Engram {}, but {:?} has {ENGRAM_VERSION}: install the same minor release",
-        request.version,
-        own.name
-    );
-    ensure!(
-        own.address.is_loopback() == new.address.is_loopback(),
-        "--address is {}, but {:?} has {}: either all servers have loopback addresses, or none",
-        new.address,
-        own.name,
-        own.address
-    );
-    let has_service = !context.local.state.cluster.store_only && !own.address.is_loopback();
-    ensure!(
-        !has_service || new.api_port == own.api_port,
-        "--api-port must be {} on all servers, because the kubernetes Service has one port",
-        own.api_port
-    );
-    Ok(())
-}
-
-/// Rejects the name of a worker on another machine, which has a serving certificate for that name.
-async fn check_worker_name(
-    context: &ServerContext,
-    new: &ServerRecord,
-    servers: &[ServerRecord],
-) -> Result<()> {
-    if context.local.state.cluster.store_only {
-        return Ok(());
-    }
-    if context.deny_list.denies_node(&new.name) {
-        return reject(format!("the worker {:?} is revoked: choose another --name", new.name));
-    }
-    let api = ClusterApi::open(&context.local.folder.pki().admin_kubeconfig(), None).await?;
-    match api.node(&new.name).await?.and_then(|node| node.address) {
-        Some(address) if servers.iter().chain([new]).all(|it| it.address != address) => {
-            reject(format!(
-                "the name {:?} is taken by the worker at {address}: choose another --name",
-                new.name
-            ))
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Describes the name or address that two servers share, and returns the flag that sets it.
-fn find_conflict(old: &ServerRecord, new: &ServerRecord) -> Option<(&'static str, String)> {
-    if old.name == new.name {
-        return Some(("--name", format!("the name {:?}", new.name)));
-    }
-    let (_, shared) = new.ports().into_iter().find(|a| old.ports().iter().any(|b| a.1 == b.1))?;
-    Some(("--address", format!("the address {shared}")))
-}
-
-/// Has each voter probe the new server's ports, and returns the voters that responded.
-async fn probe_from_voters(
-    context: &ServerContext,
-    voters: Vec<ServerRecord>,
-    new: &ServerRecord,
-) -> Result<Vec<ServerRecord>> {
-    let calls = voters.iter().map(|it| context.local.call(it.api_address(), probe::CALL, new));
-    let replies: Vec<Result<Option<String>>> = join_all(calls).await;
-    let (mut running, mut down) = (Vec::new(), Vec::new());
-    for (voter, reply) in voters.into_iter().zip(replies) {
-        match reply {
-            Ok(None) => running.push(voter),
-            Ok(Some(port)) => reject(format!(
-                "the server {:?} cannot reach this machine at {port}; check --address and the \
-                 firewall",
-                voter.name
-            ))?,
-            Err(error) => down.push(format!("{:?} ({error:#})", voter.name)),
-        }
-    }
-    // The running voters must form a quorum of the grown cluster without the new server.
-    if !down.is_empty() && running.len() <= down.len() + 1 {
-        return reject(format!(
-            "another server would endanger the quorum: first start, remove or replace {}",
-            down.join(" and ")
-        ));
-    }
-    Ok(running)
 }

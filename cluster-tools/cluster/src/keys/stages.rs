@@ -71,7 +71,20 @@ impl Keyring {
                 next.retired_encryption.extend(retired);
             }
         }
+        assert!(next.descends_from(self), "a rotation keeps all encryption keys");
+        assert!(
+            next.accepts_keys_of(self) && self.accepts_keys_of(&next),
+            "servers work together while they install the next generation"
+        );
         Ok(next)
+    }
+
+    /// Returns whether this keyring accepts every key with which `other` signs or encrypts.
+    pub(crate) fn accepts_keys_of(&self, other: &Self) -> bool {
+        let accepts_ca = |name| self.ca(name).iter().any(|it| *it == other.ca(name).current);
+        CaName::ALL.into_iter().all(accepts_ca)
+            && self.service_account.iter().any(|it| *it == other.service_account.current)
+            && self.encryption_keys().any(|it| *it == other.encryption.current)
     }
 }
 

@@ -14,13 +14,17 @@ mod backup;
 pub(crate) mod monitor;
 mod packaged;
 mod recover;
+mod recovery_plan;
 mod refound;
+mod removal_plan;
 mod remove;
 pub(crate) mod replace;
 mod restore;
 mod server_status;
 mod status;
 pub(crate) mod survey;
+#[cfg(test)]
+mod tests;
 pub(crate) mod workspace;
 
 use anyhow::Result;
@@ -30,6 +34,7 @@ use super::folder::ServerFolder;
 
 pub(crate) use self::archived::{find_encryption, follow_keys};
 pub(crate) use self::refound::{PreparedFolder, wait_until_resumed};
+pub(crate) use self::remove::was_removed;
 pub(crate) use self::status::ClusterHealth;
 
 #[derive(Subcommand)]

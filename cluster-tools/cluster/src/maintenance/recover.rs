@@ -1,22 +1,22 @@
 //! `engram cluster recover`: continues with one survivor after the quorum is lost.
 //!
-//! Invariant: a recovery is rejected while the running servers could form a quorum, or while one of
-//! them has a newer log. It leaves no flag behind, so it takes effect once.
+//! Invariant: a recovery leaves no flag behind, so it takes effect once.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use system::confirm::ConfirmFlags;
 use system::help;
 
+use super::recovery_plan::{RecoveryPlan, Survivor};
 use super::refound::{NewStore, PreparedFolder};
 use super::survey::{Contact, Survey};
 use super::workspace::Workspace;
 use crate::deny_list::ServerDenyList;
 use crate::folder::{LocalServer, ServerFolder, ServerPhase};
 use crate::keys::Keyring;
-use crate::roster::{join_names, majority};
+use crate::roster::join_names;
 use crate::settings::ServerRecord;
 
 /// How long a recovery waits for a survivor that is still opening its data.
@@ -41,15 +41,22 @@ impl RecoverCommand {
             has_data,
             "{folder} has no copy of the data: use another server, or restore a backup"
         );
-        let (own, survey) = (&local.state.server, survey_survivors(&local).await?);
-        if !resumes && survey.roster.voters == 1 && is_voter(&local, &survey) {
-            drop(workspace);
-            let step =
-                format!("Start {}, which is the only server and needs no recovery.", own.name);
-            let starts = self.confirm.confirm(&[step])?;
-            return Ok(starts.then_some(PreparedFolder::Stopped { foreground: self.foreground }));
+        let own = &local.state.server;
+        let mut survey = survey_survivors(&local).await?;
+        match observe_local(&local, &survey, resumes).decide(&survey)? {
+            RecoveryPlan::StartAlone => {
+                drop(workspace);
+                let step =
+                    format!("Start {}, which is the only server and needs no recovery.", own.name);
+                let starts = self.confirm.confirm(&[step])?;
+                return Ok(
+                    starts.then_some(PreparedFolder::Stopped { foreground: self.foreground })
+                );
+            }
+            RecoveryPlan::Refound(logs) => {
+                help::print_stdout(&format!("{logs}\n"));
+            }
         }
-        help::print_stdout(&check(&local, &survey)?);
         let mut state = local.state.clone();
         (state.phase, state.server.id) = (ServerPhase::Member, ServerRecord::new_id());
         let staged = workspace.stage(state, &Keyring::load(&folder.0)?)?;
@@ -58,7 +65,8 @@ impl RecoverCommand {
         }
         if !self.confirm.yes {
             // The quorum may have come back while the user was reading the plan.
-            check(&local, &survey_survivors(&local).await?)?;
+            survey = survey_survivors(&local).await?;
+            observe_local(&local, &survey, resumes).check_refounding(&survey)?;
         }
         workspace.pause_server().await?;
         let (former, known_revision) = (survey.roster.with_former(), survey.roster.epoch.revision);
@@ -95,61 +103,17 @@ async fn collect_revocations(local: &LocalServer, survey: &Survey) -> ServerDeny
     list
 }
 
-fn is_voter(local: &LocalServer, survey: &Survey) -> bool {
-    local.state.phase != ServerPhase::Removed
-        && survey.voters().any(|it| it.server.id == local.state.server.id)
-}
-
-/// Rejects a recovery that is not needed or belongs on another server. Otherwise returns a list of
-/// the survivors' logs.
-fn check(local: &LocalServer, survey: &Survey) -> Result<String> {
-    let own = &local.state.server;
-    ensure!(
-        !survey.has_quorum(),
-        "the cluster has a quorum, and needs no recovery: `engram cluster status` shows what to do"
-    );
-    let is_later =
-        |it: &&Contact| it.reply.as_ref().is_ok_and(|it| it.roster.supersedes(&survey.roster));
-    if let Some(Contact { server, .. }) = survey.contacts.iter().find(is_later) {
-        bail!("{} has been recovered or restored already: join it, or stop it first", server.name);
-    }
-    let others: Vec<_> =
-        survey.voters().filter(|it| it.has_survived() && it.server.id != own.id).collect();
-    let (alive, voters) =
-        (others.len() + usize::from(is_voter(local, survey)), survey.roster.voters);
-    ensure!(
-        alive < majority(voters),
-        "{alive} of {voters} servers are left, which is enough for a quorum: start this server if \
-         it is stopped, and check the clocks and the connections between the peer ports"
-    );
-    let mut logs = vec![(&own.name, read_last_entry(local, survey)?)];
-    for Contact { server, reply, .. } in others {
-        match reply {
-            Ok(report) => logs.push((&server.name, report.last_entry)),
-            Err(cause) => {
-                bail!("cannot compare the log of {}, which is running: {cause}", server.name)
-            }
-        }
-    }
-    // The sort is stable, so the local server wins a tie.
-    logs.sort_by_key(|(_, last)| std::cmp::Reverse(*last));
-    let lines =
-        logs.iter().map(|(name, (term, index))| format!("\n  {name}: term {term}, index {index}"));
-    let (text, best) =
-        (format!("The survivors' logs end at:{}", lines.collect::<String>()), logs[0].0);
-    ensure!(*best == own.name, "{best} has newer data: run `engram cluster recover` there. {text}");
-    Ok(text + "\n")
-}
-
-fn read_last_entry(local: &LocalServer, survey: &Survey) -> Result<(u64, u64)> {
+fn observe_local<'a>(local: &'a LocalServer, survey: &Survey, is_running: bool) -> Survivor<'a> {
+    let server = &local.state.server;
     let mut reports = survey.contacts.iter().filter_map(Contact::report);
-    if let Some(report) = reports.find(|it| it.id == local.state.server.id) {
-        return Ok(report.last_entry);
-    }
-    let log = raft::log::verify(&local.folder.raft_dir());
-    let last =
-        log.context("cannot read this server's log: use another server, or restore a backup")?.last;
-    Ok((last.term, last.index))
+    let last_entry = match reports.find(|it| it.id == server.id) {
+        Some(report) => Ok(report.last_entry),
+        None => raft::log::verify(&local.folder.raft_dir())
+            .map(|log| (log.last.term, log.last.index))
+            .map_err(anyhow::Error::from),
+    };
+    let is_removed = local.state.phase == ServerPhase::Removed;
+    Survivor { server, is_running, is_removed, last_entry }
 }
 
 fn describe_plan(local: &LocalServer, survey: &Survey) -> Vec<String> {

@@ -14,10 +14,11 @@ use system::confirm::ConfirmFlags;
 use system::help;
 use tokio::time::{sleep, timeout};
 
+use super::removal_plan::RemovalPlan;
 use super::survey::{Survey, open_api};
 use crate::folder::LocalServer;
-use crate::records::{StoreClient, find_member, server_key, unpack};
-use crate::roster::{join_names, majority};
+use crate::records::{StoreClient, find_member, unpack};
+use crate::roster::UnknownServer;
 use crate::settings::ServerRecord;
 
 /// The keys from which the API servers build the endpoints of the `kubernetes` Service.
@@ -37,47 +38,31 @@ pub(crate) struct RemoveCommand {
 
 impl RemoveCommand {
     pub(super) async fn run(self, local: &LocalServer) -> Result<()> {
-        let (name, survey) = (&self.name, Survey::collect(local).await?);
-        ensure!(
-            survey.has_quorum(),
-            "the cluster has no quorum: start its servers, or see `engram cluster recover`"
-        );
-        let mut remaining = survey.serving();
-        remaining.retain(|server| server.name != *name);
-        let found = survey.servers().find(|(entry, _)| entry.server.name == *name);
-        let voters = survey.roster.voters - usize::from(found.is_some_and(|(it, _)| it.is_voter));
-        ensure!(voters > 0, "{name} is the only server, and cannot be removed");
-        ensure!(
-            remaining.len() >= majority(voters),
-            "without {name}, {} of {voters} servers would be ready, which is no quorum: first start or remove {}",
-            remaining.len(),
-            join_names(
-                survey
-                    .voters()
-                    .filter(|it| !it.is_serving() && it.server.name != *name)
-                    .map(|it| &it.server)
-            )
-        );
-        let (via, store) = (remaining[0], local.store_of(remaining[0]).await?);
-        let Some((entry, contact)) = found else {
-            ensure_removed(&store, name).await?;
+        let name = &self.name;
+        let survey = Survey::collect(local).await?;
+        let RemovalPlan { server, via, leads, voters, failures_tolerated } =
+            RemovalPlan::decide(&survey, name)?;
+        let store = local.store_of(via).await?;
+        let Some(server) = server else {
+            ensure!(
+                was_removed(&store, name).await?,
+                UnknownServer::new(name, &store.servers().await?)
+            );
             help::print_stdout(&format!("{name} has already been removed.\n"));
             return Ok(());
         };
-        let leads = contact.report().is_some_and(|it| it.is_leader);
         let mut plan =
             Vec::from_iter(leads.then(|| format!("Make {} the store's leader.", via.name)));
-        plan.extend(describe_removal(&entry.server));
+        plan.extend(describe_removal(server));
         plan.push(format!(
-            "Continue with {voters} of the servers, of which {} may fail.",
-            remaining.len() - majority(voters)
+            "Continue with {voters} of the servers, of which {failures_tolerated} may fail."
         ));
         if !self.confirm.confirm(&plan)? {
             return Ok(());
         }
         if leads {
             let target_id = find_member(&store.members().await?, via).map_or(0, |it| it.id);
-            let mut leader = MaintenanceClient::new(local.store_of(&entry.server).await?.0);
+            let mut leader = MaintenanceClient::new(local.store_of(server).await?.0);
             // The removal is also safe without this step, but then causes an election.
             drop(
                 timeout(REMOVAL_TIMEOUT, leader.move_leader(pb::MoveLeaderRequest { target_id }))
@@ -86,10 +71,9 @@ impl RemoveCommand {
         }
         let began = Instant::now();
         // The store checks the quorum again, and wants the others to have been connected for 5 s.
-        while let Err(error) = async {
-            timeout(REMOVAL_TIMEOUT, remove_server(local, &store, via, &entry.server)).await?
-        }
-        .await
+        while let Err(error) =
+            async { timeout(REMOVAL_TIMEOUT, remove_server(local, &store, via, server)).await? }
+                .await
         {
             ensure!(
                 began.elapsed() < REMOVAL_TIMEOUT,
@@ -162,16 +146,12 @@ pub(super) async fn remove_server(
     drop(
         store.put_leased(&removal_key(&server.name), &json!({"id": server.id}), REMEMBERED_S).await,
     );
-    store.delete(&server_key(&server.name)).await
+    store.delete_server(server).await
 }
 
-/// Accepts the name of a missing server only if that server was removed recently.
-pub(super) async fn ensure_removed(store: &StoreClient, name: &str) -> Result<()> {
-    if store.get::<Value>(&removal_key(name)).await?.is_some() {
-        return Ok(());
-    }
-    let names = join_names(&store.servers().await?);
-    crate::management::reject(format!("no server is named {name:?}; the servers are {names}"))
+/// Returns whether a server with this name was removed recently.
+pub(crate) async fn was_removed(store: &StoreClient, name: &str) -> Result<bool> {
+    Ok(store.get::<Value>(&removal_key(name)).await?.is_some())
 }
 
 fn removal_key(name: &str) -> String {

@@ -4,16 +4,14 @@
 //! that a quorum needs, and frees the name and the address.
 
 use anyhow::Result;
-use futures::future::join_all;
 use tokio::net::lookup_host;
 
-use super::remove::{describe_removal, ensure_removed, remove_server};
+use super::remove::{describe_removal, remove_server};
 use super::survey::Contact;
-use crate::admission::JoinRequest;
 use crate::context::ServerContext;
 use crate::folder::{LocalServer, ServerPhase};
 use crate::keys::Keyring;
-use crate::management::{client, reject};
+use crate::management::client;
 use crate::probe;
 use crate::roster::Roster;
 use crate::settings::ServerRecord;
@@ -24,35 +22,6 @@ pub(crate) const ALIVE_CALL: &str = "v1/is-alive";
 
 pub(crate) async fn is_alive(server: &ServerRecord) -> bool {
     probe::probe(server.api_address(), &server.id).await.is_ok()
-}
-
-/// Takes the server that a join replaces out of `servers`. *Errors*: any server can reach it.
-pub(crate) async fn take_replaced(
-    context: &ServerContext,
-    request: &JoinRequest,
-    servers: &mut Vec<ServerRecord>,
-) -> Result<Option<ServerRecord>> {
-    let Some(name) = &request.replace else { return Ok(None) };
-    let Some(position) =
-        servers.iter().position(|it| it.name == *name && it.id != request.server.id)
-    else {
-        if *name != request.server.name {
-            ensure_removed(&context.store()?, name).await?;
-        }
-        return Ok(None);
-    };
-    let old = servers.remove(position);
-    let calls =
-        servers.iter().map(|it| context.local.call::<bool>(it.api_address(), ALIVE_CALL, &old));
-    if old.id == context.local.state.server.id
-        || join_all(calls).await.into_iter().flatten().any(|it| it)
-    {
-        return reject(format!(
-            "the server {name:?} is still running: stop it, or join without --replace and then run \
-             `engram cluster remove {name}`"
-        ));
-    }
-    Ok(Some(old))
 }
 
 pub(crate) async fn remove_replaced(context: &ServerContext, old: &ServerRecord) -> Result<()> {

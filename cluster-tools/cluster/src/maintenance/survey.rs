@@ -176,7 +176,7 @@ pub(super) struct Contact {
     pub(super) reply: Result<ServerReport, String>,
     /// Whether this very server runs, even if it cannot be authenticated.
     pub(super) is_running: bool,
-    awaits_repair: bool,
+    pub(super) awaits_repair: bool,
     /// How far the server's clock is ahead of this machine's.
     pub(super) clock_skew_s: i64,
 }
