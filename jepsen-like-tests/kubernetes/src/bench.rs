@@ -183,7 +183,7 @@ const GUARDED: &str = "guarded";
 
 /// Registers a local webhook that validates one set of ConfigMaps, and waits until it is called.
 async fn register_webhook(client: &Client) -> Result<WebhookServer> {
-    let identity = WebhookIdentity::new()?;
+    let identity = WebhookIdentity::generate();
     let server = WebhookServer::start(&identity).await?;
     let group = "admissionregistration.k8s.io";
     let rule = json!({"operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"],

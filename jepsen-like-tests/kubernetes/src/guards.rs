@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+use rcgen::KeyPair;
 use serde_json::Value;
 
 use crate::client::Client;
@@ -96,9 +96,7 @@ fn with_signing_request(body: &str) -> Result<String> {
 
 /// Returns a signing request for a node's client certificate, encoded for `spec.request`.
 pub fn signing_request(node: &str) -> Result<String> {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
-    params.distinguished_name.push(DnType::CommonName, format!("system:node:{node}"));
-    Ok(STANDARD.encode(params.serialize_request(&KeyPair::generate()?)?.pem()?))
+    let user = format!("system:node:{node}");
+    let request = rig::x509::signing_request("system:nodes", &user, &[], &KeyPair::generate()?);
+    Ok(STANDARD.encode(request))
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
+use rig::member::{MemberSpec, form_cluster};
 
 use crate::client::Client;
 use crate::pause;
@@ -233,28 +234,15 @@ pub fn start_store_member(
     members: &[(u16, u16)],
     number: usize,
 ) -> Result<Process> {
-    let peer = |number: usize| format!("http://127.0.0.1:{}", members[number].1);
-    let client = format!("http://127.0.0.1:{}", members[number].0);
-    let initial: Vec<_> = (0..members.len()).map(|n| format!("m{n}={}", peer(n))).collect();
-    let mut arguments = match store {
-        Store::Etcd => Vec::new(),
-        Store::Engram => vec!["server".to_owned()],
+    let specs = members.iter().enumerate();
+    let specs = specs.map(|(at, it)| MemberSpec::new(folder, &format!("m{at}"), it.0, it.1));
+    let spec = form_cluster(specs).remove(number);
+    let (program, mut arguments) = match store {
+        Store::Etcd => (programs.peer("etcd"), Vec::new()),
+        Store::Engram => (programs.engram.clone(), vec!["server".to_owned()]),
     };
-    arguments.extend([
-        format!("--name=m{number}"),
-        format!("--data-dir={}", folder.join(format!("m{number}")).display()),
-        format!("--listen-client-urls={client}"),
-        format!("--advertise-client-urls={client}"),
-        format!("--listen-peer-urls={}", peer(number)),
-        format!("--initial-advertise-peer-urls={}", peer(number)),
-        format!("--initial-cluster={}", initial.join(",")),
-        "--initial-cluster-state=new".to_owned(),
-        "--initial-cluster-token=harness".to_owned(),
-    ]);
-    let program = match store {
-        Store::Etcd => programs.peer("etcd"),
-        Store::Engram => programs.engram.clone(),
-    };
+    arguments
+        .extend(spec.with("--initial-cluster-state=new --initial-cluster-token=harness").flags());
     process::start(&format!("store-{number}"), &program, &arguments, folder)
 }
 

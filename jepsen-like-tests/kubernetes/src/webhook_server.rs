@@ -19,8 +19,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use rustls::ServerConfig;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rig::x509::Pair;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -55,22 +54,17 @@ struct WebhookState {
 /// A certificate for a server on this machine, and its key.
 #[derive(Debug)]
 pub struct WebhookIdentity {
-    certificate: CertificateDer<'static>,
-    key: Vec<u8>,
+    pair: Pair,
     /// The certificate as base64-encoded PEM, for the `caBundle` of a webhook configuration.
     pub ca_bundle: String,
 }
 
 impl WebhookIdentity {
     /// Generates a self-signed certificate.
-    ///
-    /// *Errors*: key generation failed.
-    pub fn new() -> Result<Self> {
-        let names = ["127.0.0.1".to_owned(), "localhost".to_owned()];
-        let pair = rcgen::generate_simple_self_signed(names)?;
-        let ca_bundle = STANDARD.encode(pair.cert.pem());
-        let key = pair.signing_key.serialize_der();
-        Ok(Self { certificate: pair.cert.der().clone(), key, ca_bundle })
+    #[must_use]
+    pub fn generate() -> Self {
+        let pair = Pair::self_signed("webhook");
+        Self { ca_bundle: STANDARD.encode(&pair.certificate), pair }
     }
 }
 
@@ -93,16 +87,10 @@ impl WebhookServer {
     ///
     /// *Errors*: no port is free.
     pub async fn start(identity: &WebhookIdentity) -> Result<Self> {
-        let key = PrivateKeyDer::try_from(identity.key.clone()).map_err(anyhow::Error::msg)?;
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let tls = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_no_client_auth()
-            .with_single_cert(vec![identity.certificate.clone()], key)?;
         let listener = TcpListener::bind("127.0.0.1:0").await.context("a port for a webhook")?;
         let port = listener.local_addr()?.port();
         let state = Arc::<Mutex<WebhookState>>::default();
-        let acceptor = TlsAcceptor::from(Arc::new(tls));
+        let acceptor = rig::sockets::tls_acceptor(&identity.pair);
         let serving = tokio::spawn(serve(listener, acceptor, Arc::clone(&state)));
         Ok(Self { port, state, serving })
     }

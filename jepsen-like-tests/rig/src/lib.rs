@@ -1,22 +1,41 @@
-//! Support for the external programs that tests run: their locations, processes and ports, and the
-//! summary line of a suite.
+//! The test rig. It finds the programs that tests run, starts members and clusters, issues
+//! certificates, waits for conditions, delays or cuts links, and prints the summary of a suite.
 //!
 //! Invariants: only this crate reads `ENGRAM_BIN`, `ENGRAM_PEERS` and `ENGRAM_CACHE` for the suites
 //! and tests; ports are free when they are allocated.
 //!
-//! Must not know: what a program is for, or how to check that it is ready.
+//! Must not know: Engram's messages, or any of its crates outside `platform/`.
 
+#[cfg(feature = "servers")]
+pub mod certificates;
+pub mod generated;
+#[cfg(feature = "servers")]
+pub mod link;
+#[cfg(feature = "servers")]
+pub mod member;
+#[cfg(feature = "servers")]
+pub mod partitions;
+#[cfg(feature = "servers")]
 pub mod pause;
 mod ports;
+#[cfg(feature = "servers")]
 mod process;
+#[cfg(feature = "servers")]
+pub mod server;
+#[cfg(feature = "servers")]
+pub mod sockets;
+#[cfg(feature = "servers")]
 pub mod transcript;
+#[cfg(feature = "servers")]
+pub mod x509;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 
-pub use ports::{LANE_VARIABLE, free_port_with, free_ports};
+pub use ports::{free_port_with, free_ports};
+#[cfg(feature = "servers")]
 pub use process::{Process, tail, with_this_thread};
 
 /// Returns the cache directory for downloaded and built programs: `ENGRAM_CACHE`, or else

@@ -5,7 +5,6 @@
 //! with `size=half` halves the value. An external metric has two series. Other metrics have none.
 
 use std::convert::Infallible;
-use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -15,12 +14,9 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use rustls::ServerConfig;
-use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
-use tokio_rustls::TlsAcceptor;
 
 /// Returns the adapter's loopback port. The first call starts the adapter, which then serves all
 /// clusters for as long as the runtime lives.
@@ -30,15 +26,7 @@ pub(super) async fn port() -> Result<u16> {
 }
 
 async fn start() -> Result<u16> {
-    let key = rcgen::KeyPair::generate()?;
-    let certificate = rcgen::CertificateParams::default().self_signed(&key)?;
-    let key = PrivatePkcs8KeyDer::from(key.serialize_der());
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let tls = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_no_client_auth()
-        .with_single_cert(vec![certificate.der().clone()], key.into())?;
-    let acceptor = TlsAcceptor::from(Arc::new(tls));
+    let acceptor = rig::sockets::tls_acceptor(&rig::x509::Pair::self_signed("adapter"));
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
     tokio::spawn(async move {

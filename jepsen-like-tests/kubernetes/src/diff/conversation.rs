@@ -120,7 +120,7 @@ impl<'a> Conversation<'a> {
     /// *Errors*: no port is available for the webhook servers.
     pub async fn with_webhooks(upstream: &'a Client, engram: &'a Client) -> Result<Self> {
         let mut conversation = Self::new(upstream, engram);
-        let identity = WebhookIdentity::new()?;
+        let identity = WebhookIdentity::generate();
         for side in &mut conversation.sides {
             let webhooks = WebhookServer::start(&identity).await?;
             side.memory.set_placeholder("webhooks", webhooks.url());

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use rig::member::MemberSpec;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -58,18 +59,16 @@ pub(super) async fn run(programs: &Programs, case: DescriptionCase) -> Result<()
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
     let ports = free_ports(3)?;
-    let [store, peer] = [ports[0], ports[1]].map(|port| format!("http://127.0.0.1:{port}"));
+    let spec = MemberSpec::new(Path::new(""), "default", ports[0], ports[1]).into_founder();
+    let store = spec.client_url.clone();
     let start = |name: &str, flags: String| {
         let mut command = limit_memory(programs)?;
         command.current_dir(folder).arg(name).args(flags.split(' '));
         Process::start(name, command, &folder.join(name))
     };
     std::fs::write(folder.join("policy"), POLICY)?;
-    let store_flags = format!(
-        "--listen-client-urls={store} --advertise-client-urls={store} --listen-peer-urls={peer} \
-         --initial-advertise-peer-urls={peer} --initial-cluster=default={peer} \
-         --backup-url=archive --audit-log-path=store.audit"
-    );
+    let store_flags =
+        spec.with("--backup-url=archive --audit-log-path=store.audit").flags().join(" ");
     let api_flags = format!(
         "--etcd-servers={store} --bind-address=127.0.0.1 --secure-port={} --cert-dir=api \
          --history-url=archive --audit-policy-file=policy --audit-log-path=api.audit \

@@ -15,8 +15,9 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use rig::sockets::{load_identity, load_roots};
+use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -43,15 +44,10 @@ impl SampleServer {
     /// Starts the stub server on a free local port. The server offers aggregated discovery and
     /// OpenAPI documents only if `is_new` is true.
     pub(super) async fn start(certificates: &Certificates, is_new: bool) -> Result<Self> {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let mut roots = RootCertStore::empty();
-        roots.add(certificates.ca.der().clone())?;
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
-        let (chain, key) = certificates.chain("garden.default.svc")?;
-        let tls = ServerConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()?
-            .with_client_cert_verifier(clients.build()?)
-            .with_single_cert(chain, key)?;
+        let roots = load_roots(&certificates.ca.pair.certificate);
+        let tls = ServerConfig::builder()
+            .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.into()).build()?)
+            .with_cert_resolver(load_identity(&certificates.chain("garden.default.svc")));
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (port, mut task) = (listener.local_addr()?.port(), JoinSet::new());
         task.spawn(serve(listener, Arc::new(tls).into(), is_new));

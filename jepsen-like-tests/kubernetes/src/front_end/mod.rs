@@ -46,7 +46,7 @@ const PROBES: [&str; 8] = [
 /// servers behave differently.
 pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let certificates = Certificates::new()?;
+    let certificates = Certificates::new();
     let (upstream, engram) = start(programs, folder.path(), &certificates).await?;
     let new = SampleServer::start(&certificates, true).await?;
     let old = SampleServer::start(&certificates, false).await?;

@@ -22,12 +22,12 @@ pub(super) async fn users_in_headers(client: &Client, ca: &Certificates) -> Resu
     let token = format!("Authorization: Bearer {WORKER_TOKEN}");
     let both = format!("{ann}\r\n{token}");
     let cases = [
-        (Some(ca.chain("front")?), ann, Some("ann")),
-        (Some(ca.chain("front")?), &both, Some("ann")),
-        (Some(ca.chain("front")?), &token, Some("worker")),
-        (Some(ca.chain("front")?), "X-Remote-Group: a", None),
-        (Some(ca.chain("other")?), ann, None),
-        (Some(Certificates::new()?.chain("front")?), ann, None),
+        (Some(ca.chain("front")), ann, Some("ann")),
+        (Some(ca.chain("front")), &both, Some("ann")),
+        (Some(ca.chain("front")), &token, Some("worker")),
+        (Some(ca.chain("front")), "X-Remote-Group: a", None),
+        (Some(ca.chain("other")), ann, None),
+        (Some(Certificates::new().chain("front")), ann, None),
         (None, ann, None),
         (None, &both, Some("worker")),
     ];

@@ -7,11 +7,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use credentials::ServerTrust;
 use futures::StreamExt as _;
-use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-use rustls::ClientConfig;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rig::x509::{DAY, Issuer, Pair, now};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -28,44 +25,39 @@ use crate::diff::protobuf;
 use crate::sides::TOKEN;
 
 pub(super) type TlsSocket = TlsStream<TcpStream>;
-pub(super) type KeyedChain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// A certificate authority that is generated for one test run and issues its TLS certificates.
 pub(super) struct Certificates {
-    pub(super) ca: Certificate,
-    issuer: Issuer<'static, KeyPair>,
+    pub(super) ca: Issuer,
 }
 
 impl Certificates {
-    pub(super) fn new() -> Result<Self> {
-        let (mut params, key) = (CertificateParams::default(), KeyPair::generate()?);
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        Ok(Self { ca: params.self_signed(&key)?, issuer: Issuer::new(params, key) })
+    pub(super) fn new() -> Self {
+        Self { ca: Issuer::new("front-end") }
     }
 
     pub(super) fn ca_bundle(&self) -> String {
-        STANDARD.encode(self.ca.pem())
+        STANDARD.encode(&self.ca.pair.certificate)
     }
 
     /// Issues a certificate and key for a client or server with this name.
-    pub(super) fn chain(&self, name: &str) -> Result<KeyedChain> {
-        let (certificate, key) = self.sign(name)?;
-        Ok((vec![certificate.der().clone()], PrivateKeyDer::Pkcs8(key.serialize_der().into())))
+    pub(super) fn chain(&self, name: &str) -> Pair {
+        self.ca.issue_for_hosts(name, &[name], 1, now() - DAY..now() + DAY)
     }
 
     /// Returns the flags for an API server that acts as the proxy `front` and trusts authenticating
     /// proxies with that name.
     pub(super) fn flags(&self, folder: &Path) -> Result<Vec<String>> {
-        let (certificate, key) = self.sign("front")?;
+        let Pair { certificate, key } = self.chain("front");
         let file = |flag: &str, pem: String| -> Result<String> {
             std::fs::write(folder.join(flag), pem)?;
             Ok(format!("--{flag}={}", folder.join(flag).display()))
         };
         Ok(vec![
-            file("proxy-client-cert-file", certificate.pem())?,
-            file("proxy-client-key-file", key.serialize_pem())?,
-            file("requestheader-client-ca-file", self.ca.pem())?,
-            file("client-ca-file", Self::new()?.ca.pem())?,
+            file("proxy-client-cert-file", certificate)?,
+            file("proxy-client-key-file", key)?,
+            file("requestheader-client-ca-file", self.ca.pair.certificate.clone())?,
+            file("client-ca-file", Self::new().ca.pair.certificate)?,
             "--requestheader-allowed-names=front".to_owned(),
             "--requestheader-username-headers=X-Remote-User,X-Login".to_owned(),
             "--requestheader-uid-headers=X-Remote-Uid".to_owned(),
@@ -74,24 +66,10 @@ impl Certificates {
             "--anonymous-auth=false".to_owned(),
         ])
     }
-
-    fn sign(&self, name: &str) -> Result<(Certificate, KeyPair)> {
-        let (mut params, key) = (CertificateParams::new([name.to_owned()])?, KeyPair::generate()?);
-        params.distinguished_name.push(DnType::CommonName, name);
-        Ok((params.signed_by(&key, &self.issuer)?, key))
-    }
 }
 
-async fn connect(client: &Client, identity: Option<KeyedChain>) -> Result<TlsSocket> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let tls = ClientConfig::builder_with_provider(Arc::clone(&provider))
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(ServerTrust::anyone(provider)));
-    let tls = match identity {
-        Some((chain, key)) => tls.with_client_auth_cert(chain, key)?,
-        None => tls.with_no_client_auth(),
-    };
+async fn connect(client: &Client, identity: Option<Pair>) -> Result<TlsSocket> {
+    let tls = rig::sockets::client_config(None, identity.as_ref());
     let tcp = TcpStream::connect(("127.0.0.1", client.port())).await?;
     Ok(TlsConnector::from(Arc::new(tls)).connect("localhost".try_into()?, tcp).await?)
 }
@@ -100,7 +78,7 @@ async fn connect(client: &Client, identity: Option<KeyedChain>) -> Result<TlsSoc
 /// [`end_review`] sends the body.
 pub(super) async fn begin_review(
     client: &Client,
-    identity: Option<KeyedChain>,
+    identity: Option<Pair>,
     headers: &str,
 ) -> Result<TlsSocket> {
     let mut socket = connect(client, identity).await?;

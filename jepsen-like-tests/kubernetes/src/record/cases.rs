@@ -121,7 +121,7 @@ struct CaseSender<'a> {
 
 impl<'a> CaseSender<'a> {
     async fn new(side: &'a Side) -> Result<Self> {
-        let identity = WebhookIdentity::new()?;
+        let identity = WebhookIdentity::generate();
         let webhook = WebhookServer::start(&identity).await?;
         let variables = HashMap::from([
             ("webhook".to_owned(), webhook.url()),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use rig::member::{MemberSpec, loopback_url};
 use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
@@ -116,15 +117,10 @@ impl<'a> ControlPlane<'a> {
             Api::Engram => (Store::Engram, self.programs.engram.clone(), ["util", "import"]),
             Api::Upstream => (Store::Etcd, self.programs.peer("etcdutl"), ["snapshot", "restore"]),
         };
-        let peer = loopback_url(self.store_ports.1);
+        let spec = MemberSpec::new(Path::new(""), "m0", self.store_ports.0, self.store_ports.1);
         let mut restore = Command::new(program);
-        restore.current_dir(&folder).args(subcommand).args([
-            &snapshot,
-            "--name=m0",
-            "--data-dir=m0",
-            &format!("--initial-cluster=m0={peer}"),
-            &format!("--initial-advertise-peer-urls={peer}"),
-        ]);
+        restore.current_dir(&folder).args(subcommand).arg(&snapshot);
+        restore.args(spec.into_founder().restore_flags());
         run(restore, "").await?;
 
         let Self { programs, side, .. } = self;
@@ -164,10 +160,6 @@ async fn run(mut command: Command, input: &str) -> Result<String> {
     let output = child.wait_with_output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-fn loopback_url(port: u16) -> String {
-    format!("http://127.0.0.1:{port}")
 }
 
 /// Encrypts Secrets and one custom resource.

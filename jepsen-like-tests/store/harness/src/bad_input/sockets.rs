@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use proto::etcdserverpb as pb;
-use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::ServerName;
 use services::etcdserverpb::kv_client::KvClient;
 use tokio::net::TcpStream;
@@ -60,19 +59,10 @@ pub(super) async fn run(
 /// Writes a self-signed certificate and its key to files. Returns the server flags for them, and a
 /// client configuration that trusts only this certificate.
 fn certificate(folder: &Path) -> Result<(Vec<String>, Arc<rustls::ClientConfig>)> {
-    let key = KeyPair::generate()?;
-    let params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
-    let certificate = params.self_signed(&key)?;
+    let pair = rig::x509::Pair::self_signed("member");
     let (cert_file, key_file) = (folder.join("cert.pem"), folder.join("cert.key"));
-    std::fs::write(&cert_file, certificate.pem())?;
-    std::fs::write(&key_file, key.serialize_pem())?;
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(certificate.der().clone())?;
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let mut tls_config = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
+    pair.write(&cert_file, &key_file)?;
+    let mut tls_config = rig::sockets::client_config(Some(&pair.certificate), None);
     tls_config.alpn_protocols = vec![b"h2".to_vec()];
     let flags = vec![
         format!("--cert-file={}", cert_file.display()),

@@ -8,8 +8,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
-use rcgen::{CertificateParams, KeyPair};
+use anyhow::Result;
 
 /// One attempt to start a server, with its expected outcome.
 pub(super) struct StartCase {
@@ -553,11 +552,8 @@ pub(super) fn prepare(case: &StartCase, folder: &Path) -> Result<()> {
 /// Writes two self-signed certificates and their keys.
 fn certificates(folder: &Path) -> Result<()> {
     for name in ["one", "two"] {
-        let key = KeyPair::generate()?;
-        let params = CertificateParams::new(vec!["127.0.0.1".to_owned()])?;
-        let certificate = params.self_signed(&key).context("signing")?;
-        std::fs::write(folder.join(format!("{name}.pem")), certificate.pem())?;
-        std::fs::write(folder.join(format!("{name}.key")), key.serialize_pem())?;
+        let [certificate, key] = ["pem", "key"].map(|end| folder.join(format!("{name}.{end}")));
+        rig::x509::Pair::self_signed(name).write(&certificate, &key)?;
     }
     Ok(())
 }

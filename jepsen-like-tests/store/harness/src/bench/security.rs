@@ -14,10 +14,10 @@ pub(super) const AS_OTHER_USER: &[&str] = &["--user=other:secret"];
 /// Makes the peers use mutual TLS, and advertises a client URL with mutual TLS. The plain client
 /// URL stays open for the harness.
 pub(super) fn require_certificates(members: &mut [Member], folder: &Path) -> Result<()> {
-    let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+    let pair = rig::x509::Pair::self_signed("certificate");
     let (key, certificate) = (folder.join("pair.pem"), folder.join("certificate.pem"));
-    std::fs::write(&key, pair.cert.pem() + &pair.signing_key.serialize_pem())?;
-    std::fs::write(&certificate, pair.cert.pem())?;
+    std::fs::write(&key, pair.certificate.clone() + &pair.key)?;
+    std::fs::write(&certificate, pair.certificate)?;
     for member in members {
         let url = format!("https://127.0.0.1:{}", free_ports(1)?[0]);
         member.add_argument(format!("--listen-client-urls={},{url}", member.client_url()));

@@ -14,10 +14,10 @@ use futures::StreamExt as _;
 use proto::etcdserverpb::PutRequest;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
+use rig::partitions::Cut;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::own_cluster::OwnCluster;
-use super::peer_proxies::Cut;
 use super::site::Site;
 use crate::pause;
 use crate::process::{Member, POLL};

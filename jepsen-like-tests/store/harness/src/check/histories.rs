@@ -13,11 +13,11 @@ use anyhow::{Result, ensure};
 use checkers::finding::Promise;
 use checkers::list_append::{self, AnomalyKind};
 use checkers::revision;
+use rig::partitions::Cut;
 
 use super::broken_cluster::{self, FaultInjectionPlan};
 use super::faults::ClusterFault;
 use super::own_cluster::{ClusterPlan, OwnCluster};
-use super::peer_proxies::Cut;
 use super::porcupine;
 use super::report::CheckReport;
 use super::traffic::Evidence;

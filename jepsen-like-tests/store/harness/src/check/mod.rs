@@ -1,7 +1,7 @@
 //! Checks any etcd v3 cluster while clients use it: either a cluster that the harness starts and
 //! injects faults into, or a running cluster, without faults.
 //!
-//! The modules, in the order of a round: `own_cluster` starts the members, `peer_proxies` the
+//! The modules, in the order of a round: `own_cluster` starts the members, the rig the
 //! connections between them, and `traffic` the clients (`watches`, `lease_clients`); `faults`
 //! injects a fault; `judge` runs the checkers; `report`, `timeline`, `chart` and `html` show the
 //! results. `scenarios` reproduces known etcd bugs. Two suites test the checkers: `known_faults`
@@ -25,7 +25,6 @@ mod lease_clients;
 mod move_rig;
 pub mod moves;
 mod own_cluster;
-pub(crate) mod peer_proxies;
 mod porcupine;
 mod report;
 mod running_cluster;

@@ -10,15 +10,17 @@ use anyhow::{Result, anyhow};
 use proto::admin::follow_request::Action;
 use proto::admin::{FollowRequest, FollowResponse};
 use proto::etcdserverpb as pb;
+use rig::member::{MemberSpec, form_cluster, loopback_url};
+use rig::partitions::PeerProxies;
+use rig::x509::Pair;
 use services::admin::admin_client::AdminClient;
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::kv_client::KvClient;
 
-use super::peer_proxies::PeerProxies;
 use super::site::Site;
 use super::traffic::write_through_all;
 use crate::access::ClientAccess;
-use crate::process::{Member, free_ports};
+use crate::process::{Member, ServerKind, free_ports};
 use crate::rounds::client;
 use crate::trust::Trust;
 
@@ -49,38 +51,28 @@ impl MoveRig {
         let source =
             Vec::from_iter(ETCD.map(|at| format!("https://127.0.0.1:{}", proxied[at]))).join(",");
         let follow = format!(
-            "server --follow={source} --forward-writes --follow-cacert=DIR/cert.pem \
+            "--follow={source} --forward-writes --follow-cacert=DIR/cert.pem \
              --follow-cert=DIR/cert.pem --follow-key=DIR/key.pem --follow-user=mover \
              --follow-password-file=DIR/password --follow-compare-interval=5s"
         );
-        for (group, program, first, advertised) in
-            [(ENGRAM, engram, &*follow, &proxied), (ETCD, etcd, "--bcrypt-cost=4", &peers)]
-        {
-            let peer = |at: usize| format!("http://127.0.0.1:{}", advertised[at]);
-            let founders =
-                Vec::from_iter(group.clone().map(|at| format!("m{at}={}", peer(at)))).join(",");
-            for at in group {
-                let (name, url) = (format!("m{at}"), format!("https://127.0.0.1:{}", clients[at]));
-                let line = format!(
-                    "{first} --name={name} --data-dir=DIR/{name} --initial-cluster={founders} \
-                     --listen-client-urls={url} --advertise-client-urls={url} \
-                     --listen-peer-urls=http://127.0.0.1:{} --initial-advertise-peer-urls={} \
-                     --cert-file=DIR/cert.pem --key-file=DIR/key.pem --client-cert-auth \
-                     --trusted-ca-file=DIR/cert.pem",
-                    peers[at],
-                    peer(at)
-                );
-                let arguments = line
-                    .split(' ')
-                    .map(|it| it.replace("DIR", &folder.to_string_lossy()))
-                    .collect();
-                rig.members.push(Member::new(
-                    program.to_owned(),
-                    arguments,
-                    folder.join(format!("{name}.log")),
-                    url.clone(),
-                ));
-                rig.sites.push(Site { name, access: ClientAccess::with_tls(&url, tls.clone()) });
+        let files = "--cert-file=DIR/cert.pem --key-file=DIR/key.pem --client-cert-auth \
+                     --trusted-ca-file=DIR/cert.pem";
+        for (group, program, kind, flags, advertised) in [
+            (ENGRAM, engram, ServerKind::Engram, &*follow, &proxied),
+            (ETCD, etcd, ServerKind::Etcd, "--bcrypt-cost=4", &peers),
+        ] {
+            let words = flags.split(' ').chain(files.split(' '));
+            let more = Vec::from_iter(words.map(|it| it.replace("DIR", &folder.to_string_lossy())));
+            let specs = group.map(|at| MemberSpec {
+                peer_url: loopback_url(advertised[at]),
+                more: more.clone(),
+                ..MemberSpec::new(folder, &format!("m{at}"), clients[at], peers[at])
+                    .with_scheme("https")
+            });
+            for spec in form_cluster(specs) {
+                rig.members.push(Member::from_spec(program, kind, &spec));
+                let access = ClientAccess::with_tls(&spec.client_url, tls.clone());
+                rig.sites.push(Site { name: spec.name, access });
             }
         }
         ETCD.into_iter().try_for_each(|at| rig.start_member(at))?;
@@ -123,12 +115,8 @@ impl MoveRig {
 
 /// Writes the follower's password, and one certificate for the servers and for the user root.
 fn write_credentials(folder: &Path) -> Result<Trust> {
-    let (key, mut parameters) =
-        (rcgen::KeyPair::generate()?, rcgen::CertificateParams::new(["127.0.0.1".to_owned()])?);
-    parameters.distinguished_name.push(rcgen::DnType::CommonName, "root");
     let (cert_file, key_file) = (folder.join("cert.pem"), folder.join("key.pem"));
-    std::fs::write(&cert_file, parameters.self_signed(&key)?.pem())?;
-    std::fs::write(&key_file, key.serialize_pem())?;
+    Pair::self_signed("root").write(&cert_file, &key_file)?;
     std::fs::write(folder.join("password"), "secret\n")?;
     Ok(Trust {
         cacert: Some(cert_file.clone()),

@@ -12,11 +12,11 @@ use proto::admin::follow_request::Action;
 use proto::admin::follow_state::Phase;
 use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
+use rig::partitions::Cut;
 
 use super::judge;
 use super::known_faults::old_etcd;
 use super::move_rig::{ENGRAM, ETCD, MoveRig, command};
-use super::peer_proxies::Cut;
 use super::traffic::{Traffic, TrafficPlan};
 use crate::pause::{pause, until};
 use crate::process::Programs;

@@ -13,15 +13,16 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use proto::etcdserverpb::MoveLeaderRequest;
 use rand_chacha::ChaCha8Rng;
+use rig::member::{MemberSpec, form_cluster, loopback_url};
+use rig::partitions::{Cut, PeerProxies};
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
 use super::faults::ClusterFault;
-use super::peer_proxies::{Cut, PeerProxies};
 use super::site::Site;
 use crate::access::ClientAccess;
 use crate::faults::{FaultTarget, can_shift_clock};
 use crate::http_client;
-use crate::process::{Member, POLL, free_ports};
+use crate::process::{Member, POLL, ServerKind, free_ports};
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::rounds::client::RoundLoad;
 
@@ -72,11 +73,10 @@ impl OwnCluster {
         let (clients, peers) = ports.split_at(plan.size);
         let (called, listening) = peers.split_at(plan.size);
         let pairs: Vec<_> = called.iter().copied().zip(listening.iter().copied()).collect();
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let name = |number: usize| format!("m{}", number + 1);
-        let founders = called.iter().enumerate();
-        let founders: Vec<_> =
-            founders.map(|(number, port)| format!("{}={}", name(number), url(*port))).collect();
+        let specs = form_cluster((0..plan.size).map(|at| MemberSpec {
+            peer_url: loopback_url(called[at]),
+            ..MemberSpec::new(folder, &format!("m{}", at + 1), clients[at], listening[at])
+        }));
         let mut cluster = Self {
             members: Vec::new(),
             sites: Vec::new(),
@@ -84,24 +84,15 @@ impl OwnCluster {
             proxies: PeerProxies::open(&pairs).await?,
             version: String::new(),
         };
-        for (number, (called, listens)) in pairs.into_iter().enumerate() {
-            let (name, client_url) = (name(number), url(clients[number]));
-            let mut arguments = vec![
-                format!("--name={name}"),
-                format!("--data-dir={}", folder.join(&name).display()),
-                format!("--listen-client-urls={client_url}"),
-                format!("--advertise-client-urls={client_url}"),
-                format!("--listen-peer-urls={}", url(listens)),
-                format!("--initial-advertise-peer-urls={}", url(called)),
-                format!("--initial-cluster={}", founders.join(",")),
-                "--initial-cluster-state=new".to_owned(),
-                "--initial-cluster-token=engram-harness".to_owned(),
-                format!("--snapshot-count={SNAPSHOT_COUNT}"),
-            ];
-            arguments.extend(plan.flags.iter().cloned());
-            let log = folder.join(format!("{name}.log"));
-            cluster.sites.push(Site { name, access: ClientAccess::plain(&client_url) });
-            let mut member = Member::new(program.clone(), arguments, log, client_url);
+        for (number, spec) in specs.into_iter().enumerate() {
+            let mut spec = spec
+                .with("--initial-cluster-state=new --initial-cluster-token=engram-harness")
+                .with(&format!("--snapshot-count={SNAPSHOT_COUNT}"));
+            spec.more.extend_from_slice(&plan.flags);
+            let mut member = Member::from_spec(&program, ServerKind::Etcd, &spec);
+            cluster
+                .sites
+                .push(Site { name: spec.name, access: ClientAccess::plain(&spec.client_url) });
             faults.iter().try_for_each(|fault| fault.prepare(&mut member))?;
             cluster.members.push(member);
             cluster.start_member(number)?;

@@ -8,6 +8,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use rig::member::MemberSpec;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::Command;
 
@@ -107,8 +108,8 @@ impl Ctl<'_> {
         name: &str,
     ) -> Result<Member> {
         let ports = free_ports(2)?;
-        let url = |port: u16| format!("http://127.0.0.1:{port}");
-        let (client, peer) = (url(ports[0]), url(ports[1]));
+        let spec = MemberSpec::new(folder, name, ports[0], ports[1])
+            .with("--initial-cluster-state=existing --unsafe-no-fsync");
         let arguments = [
             "member",
             "replace",
@@ -116,9 +117,9 @@ impl Ctl<'_> {
             "--name",
             name,
             "--peer-urls",
-            &peer,
+            &spec.peer_url,
             "--client-urls",
-            &client,
+            &spec.client_url,
         ];
         let mut child = self
             .command(&endpoints(members), &arguments)
@@ -127,20 +128,8 @@ impl Ctl<'_> {
             .spawn()?;
         let mut stderr = BufReader::new(child.stderr.take().context("piped")?).lines();
         let initial = tokio::time::timeout(DEADLINE, initial_cluster(&mut stderr)).await??;
-        let data = folder.join(name);
-        let arguments = vec![
-            format!("--name={name}"),
-            format!("--data-dir={}", data.display()),
-            format!("--listen-client-urls={client}"),
-            format!("--advertise-client-urls={client}"),
-            format!("--listen-peer-urls={peer}"),
-            format!("--initial-advertise-peer-urls={peer}"),
-            format!("--initial-cluster={initial}"),
-            "--initial-cluster-state=existing".to_owned(),
-            "--unsafe-no-fsync".to_owned(),
-        ];
-        let log = folder.join(format!("{name}.log"));
-        let mut new = Member::new(programs.peers.join("etcd"), arguments, log, client);
+        let spec = MemberSpec { initial_cluster: initial, ..spec };
+        let mut new = Member::from_spec(&programs.peer("etcd"), ServerKind::Etcd, &spec);
         new.start()?;
         let rest = async {
             let mut text = String::new();

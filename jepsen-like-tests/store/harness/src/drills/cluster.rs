@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use proto::etcdserverpb as pb;
+use rig::member::{MemberSpec, loopback_url};
+use rig::partitions::PeerProxies;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::check::peer_proxies::PeerProxies;
 use crate::process::{self, Member, POLL, ServerKind};
 use crate::rounds::RECOVERY_DEADLINE;
 use crate::{http_client, pause};
@@ -327,7 +328,7 @@ impl DrillCluster {
 /// The name and addresses of a new member.
 struct MemberSite {
     name: String,
-    client_url: String,
+    client_port: u16,
     /// The URL that the member's peers call.
     peer_url: String,
     /// The port on which the member listens for peers.
@@ -339,8 +340,12 @@ impl MemberSite {
         let ports = process::free_ports(2)?;
         let name = format!("m{created}");
         *created += 1;
-        let (client_url, peer_url) = (loopback_url(ports[0]), loopback_url(ports[1]));
-        Ok(Self { name, client_url, peer_url, peer_port: ports[1] })
+        Ok(Self {
+            name,
+            client_port: ports[0],
+            peer_url: loopback_url(ports[1]),
+            peer_port: ports[1],
+        })
     }
 
     fn initial_cluster_entry(&self) -> String {
@@ -348,24 +353,13 @@ impl MemberSite {
     }
 
     fn site(self, cluster: &DrillCluster, initial_cluster: &str, state: &str) -> Result<Site> {
-        let Self { name, client_url, peer_url, peer_port } = self;
-        let mut arguments = vec![
-            format!("--name={name}"),
-            format!("--data-dir={}", cluster.folder.join(&name).display()),
-            format!("--listen-client-urls={client_url}"),
-            format!("--advertise-client-urls={client_url}"),
-            format!("--listen-peer-urls={}", loopback_url(peer_port)),
-            format!("--initial-advertise-peer-urls={peer_url}"),
-            format!("--initial-cluster={initial_cluster}"),
-            format!("--initial-cluster-state={state}"),
-            "--initial-cluster-token=drills".to_owned(),
-            format!("--snapshot-count={KEPT_ENTRIES}"),
-        ];
-        if cluster.setup.kind == ServerKind::Engram {
-            arguments.insert(0, "server".to_owned());
-        }
-        let log = cluster.folder.join(format!("{name}.log"));
-        let mut member = Member::new(cluster.setup.program.clone(), arguments, log, client_url);
+        let Self { name, client_port, peer_url, peer_port } = self;
+        let mut spec = MemberSpec::new(&cluster.folder, &name, client_port, peer_port)
+            .with(&format!("--initial-cluster-state={state} --initial-cluster-token=drills"))
+            .with(&format!("--snapshot-count={KEPT_ENTRIES}"));
+        spec.peer_url.clone_from(&peer_url);
+        spec.initial_cluster = initial_cluster.to_owned();
+        let mut member = Member::from_spec(&cluster.setup.program, cluster.setup.kind, &spec);
         (cluster.setup.prepare)(&mut member)?;
         Ok(Site { name, peer_url, id: 0, member })
     }
@@ -376,10 +370,6 @@ pub(super) async fn gauge(url: &str, name: &str) -> Result<u64> {
     let page = http_client::send_request(url, "GET", "/metrics", "", &[]).await?.body;
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("{url} has no metric {name}"))?.parse()?)
-}
-
-fn loopback_url(port: u16) -> String {
-    format!("http://127.0.0.1:{port}")
 }
 
 /// Pauses briefly if a failed request can be retried.

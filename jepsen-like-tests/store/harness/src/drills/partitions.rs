@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use proto::etcdserverpb::PutRequest;
+use rig::partitions::{Cut, PeerProxies};
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::DrillRun;
 use super::cluster::DrillCluster;
-use crate::check::peer_proxies::{Cut, PeerProxies};
 use crate::pause::pause;
 use crate::process::{self, POLL, Programs};
 use crate::rounds::Summary;

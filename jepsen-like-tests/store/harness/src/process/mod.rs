@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, bail};
 use proto::etcdserverpb::{LeaseLeasesRequest, RangeRequest, StatusRequest, StatusResponse};
 use rig::Process;
+use rig::member::{MemberSpec, form_cluster};
 use rustix::process::Signal;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
@@ -40,6 +41,16 @@ pub enum ServerKind {
     Engram,
 }
 
+impl ServerKind {
+    /// Returns the path of the server's binary.
+    pub(crate) fn locate(self, programs: &Programs) -> PathBuf {
+        match self {
+            Self::Etcd => programs.peer("etcd"),
+            Self::Engram => programs.engram.clone(),
+        }
+    }
+}
+
 /// One member: its flags, its files and, while it runs, its process.
 #[derive(Debug)]
 pub struct Member {
@@ -57,6 +68,13 @@ impl Member {
     #[must_use]
     pub fn new(program: PathBuf, arguments: Vec<String>, log: PathBuf, client_url: String) -> Self {
         Self { program, arguments, log, client_url, machine: Machine::default(), process: None }
+    }
+
+    /// Describes a member with these flags, without starting the process.
+    pub(crate) fn from_spec(program: &Path, kind: ServerKind, spec: &MemberSpec) -> Self {
+        let command = (kind == ServerKind::Engram).then(|| "server".to_owned());
+        let arguments = command.into_iter().chain(spec.flags()).collect();
+        Self::new(program.to_owned(), arguments, spec.log(), spec.client_url.clone())
     }
 
     /// Returns the member's client URL.
@@ -162,13 +180,7 @@ impl Member {
     pub async fn terminate(&mut self) -> Result<Duration> {
         let started = Instant::now();
         self.signal(Signal::TERM)?;
-        let mut process = self.process.take().ok_or_else(not_running)?;
-        while process.status()?.is_none() {
-            if started.elapsed() > READY_DEADLINE {
-                bail!("the member did not exit after SIGTERM; its output: {}", self.tail());
-            }
-            crate::pause::pause(Duration::from_millis(2)).await;
-        }
+        self.wait_for_exit().await?;
         Ok(started.elapsed())
     }
 
@@ -180,7 +192,7 @@ impl Member {
             if started.elapsed() > READY_DEADLINE {
                 bail!("the member did not exit; its output: {}", self.tail());
             }
-            crate::pause::pause(POLL).await;
+            crate::pause::pause(Duration::from_millis(2)).await;
         }
         Ok(())
     }
@@ -250,33 +262,11 @@ pub fn cluster(
     extra: &[&str],
 ) -> Result<Vec<Member>> {
     let ports = free_ports(size * 2)?;
-    let peer = |number: usize| format!("http://127.0.0.1:{}", ports[number * 2 + 1]);
-    let initial: Vec<_> = (0..size).map(|number| format!("m{number}={}", peer(number))).collect();
-    (0..size)
-        .map(|number| {
-            let client_url = format!("http://127.0.0.1:{}", ports[number * 2]);
-            let data = folder.join(format!("m{number}"));
-            let mut arguments = match kind {
-                ServerKind::Etcd => Vec::new(),
-                ServerKind::Engram => vec!["server".to_owned()],
-            };
-            arguments.extend([
-                format!("--name=m{number}"),
-                format!("--data-dir={}", data.display()),
-                format!("--listen-client-urls={client_url}"),
-                format!("--advertise-client-urls={client_url}"),
-                format!("--listen-peer-urls={}", peer(number)),
-                format!("--initial-advertise-peer-urls={}", peer(number)),
-                format!("--initial-cluster={}", initial.join(",")),
-                "--initial-cluster-state=new".to_owned(),
-                "--initial-cluster-token=harness".to_owned(),
-            ]);
-            arguments.extend(extra.iter().map(|&flag| flag.to_owned()));
-            let program = match kind {
-                ServerKind::Etcd => programs.peers.join("etcd"),
-                ServerKind::Engram => programs.engram.clone(),
-            };
-            Ok(Member::new(program, arguments, folder.join(format!("m{number}.log")), client_url))
-        })
-        .collect()
+    let specs = form_cluster((0..size).map(|at| {
+        let mut spec = MemberSpec::new(folder, &format!("m{at}"), ports[at * 2], ports[at * 2 + 1])
+            .with("--initial-cluster-state=new --initial-cluster-token=harness");
+        spec.more.extend(extra.iter().map(|&flag| flag.to_owned()));
+        spec
+    }));
+    Ok(specs.iter().map(|spec| Member::from_spec(&kind.locate(programs), kind, spec)).collect())
 }

@@ -318,10 +318,7 @@ pub(super) fn member_on(
         format!("--advertise-client-urls={client}"),
         format!("--listen-peer-urls={peer}"),
     ]);
-    let program = match kind {
-        ServerKind::Etcd => programs.peer("etcd"),
-        ServerKind::Engram => programs.engram.clone(),
-    };
+    let program = kind.locate(programs);
     let log = PathBuf::from(format!("{data}.log"));
     Member::new(program, arguments, log, client.clone())
 }

@@ -25,7 +25,7 @@ const TABLE_READS_MAX: usize = 10;
 
 /// A network fault in the connections of one member, or between two members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub enum Cut {
     /// All of the member's connections stay open but deliver nothing.
     Silent(usize),
     /// All of the member's connections are closed immediately.
@@ -63,7 +63,7 @@ impl Cut {
 }
 
 /// The proxies for the peer connections of a cluster.
-pub(crate) struct PeerProxies {
+pub struct PeerProxies {
     ends: Arc<ProxyState>,
     /// One listener task for each member. Dropping this value stops them.
     _listeners: JoinSet<()>,
@@ -79,7 +79,7 @@ struct ProxyState {
 impl PeerProxies {
     /// Starts a proxy for each pair of ports: the port that other members dial, and the port on
     /// which the member listens.
-    pub(crate) async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
+    pub async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
         let pids = watch::Sender::new(vec![None; ports.len()]);
         let (cut_off, refused) = (watch::Sender::new(None), watch::Sender::new(0));
         let ends = Arc::new(ProxyState { cut_off, refused, pids });
@@ -92,18 +92,18 @@ impl PeerProxies {
     }
 
     /// Records a member's current process id.
-    pub(crate) fn set_pid(&self, member: usize, pid: Option<u32>) {
+    pub fn set_pid(&self, member: usize, pid: Option<u32>) {
         self.ends.pids.send_modify(|pids| pids[member] = pid);
     }
 
     /// Applies a network fault, or heals the network if `cut` is `None`.
-    pub(crate) fn cut_off(&self, cut: Option<Cut>) {
+    pub fn cut_off(&self, cut: Option<Cut>) {
         self.ends.cut_off.send_replace(cut);
     }
 
     /// Refuses a member's connections, and waits until the other members have tried to connect
     /// `calls` times.
-    pub(super) async fn refuse(&self, member: usize, calls: u64) {
+    pub async fn refuse(&self, member: usize, calls: u64) {
         let mut refused = self.ends.refused.subscribe();
         let enough = *refused.borrow() + calls;
         self.cut_off(Some(Cut::Refused(member)));
@@ -239,7 +239,7 @@ mod tests {
     async fn proxy_forwards_nothing_while_a_member_is_partitioned() {
         let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let listens = server.local_addr().expect("bound").port();
-        let called = rig::free_ports(1).expect("a port")[0];
+        let called = crate::free_ports(1).expect("a port")[0];
         let proxies = PeerProxies::open(&[(called, listens), (0, 1)]).await.expect("open");
         // The test process acts as the second member.
         proxies.set_pid(1, Some(std::process::id()));
