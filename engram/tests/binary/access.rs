@@ -1,60 +1,39 @@
 //! Authorization: the API server with `--authorization-mode`, tested through kubectl with the
 //! tokens of several users.
 
-use tempfile::TempDir;
-
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 /// An API server with the given authorization modes, an administrator's kubectl, and a token file
 /// with further users.
 struct AuthorizingServer {
-    api: ApiServer,
+    api: Server,
     admin: Kubectl,
-    port: u16,
-    folder: TempDir,
-    _store: Process,
+    rig: Rig,
 }
 
 impl AuthorizingServer {
     async fn start(modes: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let port = free_ports();
-        let data = folder.path().join("store");
-        let (store, _) = Process::dev(&data, port, &["--no-kubernetes"]).await;
-        let tokens = folder.path().join("tokens");
+        let rig = Rig::start().await;
         let users = "ann-token,ann,1\njoe-token,joe,2,staff\n\
                      node-token,system:node:n1,3,system:nodes\n";
-        std::fs::write(&tokens, users).expect("written");
-        let flags = [
-            format!("--authorization-mode={modes}"),
-            format!("--token-auth-file={}", tokens.display()),
-            // No controller creates service accounts in this setup.
-            "--disable-admission-plugins=ServiceAccount".to_owned(),
-            "--enable-admission-plugins=NodeRestriction".to_owned(),
-        ];
-        let port = port + 100;
-        let api = ApiServer::start_with(folder.path(), "api", port - 100, port, &flags).await;
-        let admin = Kubectl::find(&api.kubeconfig);
-        AuthorizingServer { api, admin, port, folder, _store: store }
+        rig.write("tokens", users);
+        // No controller creates service accounts in this setup.
+        let flags = format!(
+            "--authorization-mode={modes} --token-auth-file=tokens \
+             --disable-admission-plugins=ServiceAccount --enable-admission-plugins=NodeRestriction"
+        );
+        let (api, admin) = rig.serve(&flags).await;
+        AuthorizingServer { api, admin, rig }
     }
 
     /// Returns a kubectl for a user in the token file, or an anonymous kubectl if the name is
     /// empty.
     fn user(&self, name: &str) -> Kubectl {
-        let path = self.folder.path().join(format!("{name}.kubeconfig"));
         let user = match name {
             "" => "{username: nobody, password: x}".to_owned(),
             name => format!("{{token: {name}-token}}"),
         };
-        let text = format!(
-            "{{clusters: [{{name: c, cluster: {{server: 'https://127.0.0.1:{}', \
-             insecure-skip-tls-verify: true}}}}], users: [{{name: u, user: {user}}}], \
-             contexts: [{{name: x, context: {{cluster: c, user: u}}}}], current-context: x}}",
-            self.port
-        );
-        std::fs::write(&path, text).expect("written");
-        Kubectl::find(&path)
+        self.admin.as_user(self.rig.port, &format!("{name}.kubeconfig"), &user)
     }
 }
 
@@ -143,7 +122,7 @@ async fn node_can_read_only_its_own_pods_and_their_secrets() {
 async fn node_can_modify_only_itself_and_its_own_pods() {
     let api = AuthorizingServer::start("Node,RBAC").await;
     let node = api.user("node");
-    let file = api.folder.path().join("objects.yaml");
+    let file = api.rig.path("objects.yaml");
     let object = |name: &str, label: &str| {
         format!("apiVersion: v1\nkind: Node\nmetadata: {{name: {name}, labels: {{{label}: x}}}}\n")
     };
@@ -211,7 +190,7 @@ async fn administrator_keeps_access_in_always_deny_mode() {
     let (_, text) = api.user("joe").run("get --raw /version").await;
     assert!(text.contains("alwaysdeny: Everything is forbidden."), "{text}");
     api.admin.ok("get pods").await;
-    api.api.process.kill().await;
+    api.api.kill().await;
 }
 
 #[tokio::test]
@@ -223,7 +202,7 @@ async fn invalid_or_unsupported_authorization_mode_fails_startup() {
         ("Webhook", "authorization-mode Webhook's authorization config file not passed"),
     ] {
         let args = ["apiserver", "--etcd-servers=http://127.0.0.1:1", &start(mode)];
-        let (code, _, error) = crate::support::run(&args).await;
+        let (code, _, error) = run(&args).await;
         assert_eq!(code, 1);
         assert!(error.contains(wanted), "{error}");
     }

@@ -1,27 +1,17 @@
 //! Tests service account tokens from the perspective of programs in pods and their operators.
 
-use std::path::Path;
-
 use credentials::SigningKey;
 use serde_json::{Value, json};
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
-
-/// Starts `engram dev` and returns it with the administrator's kubectl.
-async fn cluster(folder: &Path) -> (Process, Kubectl) {
-    let (dev, _) = Process::dev(folder, free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.join("kubeconfig"));
-    (dev, kubectl)
-}
+use crate::support::*;
 
 /// Runs `kubectl auth whoami` with this token, and returns the exit code and output.
-async fn whoami(dev: &Process, kubectl: &Kubectl, token: &str) -> (i32, String) {
+async fn whoami(dev: &Server, kubectl: &Kubectl, token: &str) -> (i32, String) {
     let user = format!("{{token: '{}'}}", token.trim());
     kubectl.as_user(dev.port + 300, "by-token", &user).run("auth whoami -o yaml").await
 }
 
-async fn assert_token_rejected(dev: &Process, kubectl: &Kubectl, token: &str) {
+async fn assert_token_rejected(dev: &Server, kubectl: &Kubectl, token: &str) {
     let (code, text) = whoami(dev, kubectl, token).await;
     assert_ne!(code, 0, "{token}: {text}");
     let rejected = text.contains("Unauthorized") || text.contains("must be logged in");
@@ -31,8 +21,7 @@ async fn assert_token_rejected(dev: &Process, kubectl: &Kubectl, token: &str) {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn token_is_valid_only_while_its_service_account_exists() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, kubectl) = cluster(folder.path()).await;
+    let (_folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     kubectl.ok("create serviceaccount app").await;
     let token = kubectl.ok("create token app --duration=15m").await;
     let (code, text) = whoami(&dev, &kubectl, &token).await;
@@ -64,8 +53,7 @@ async fn token_is_valid_only_while_its_service_account_exists() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn pod_gets_a_service_account_and_its_bound_token_is_revoked_on_deletion() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, kubectl) = cluster(folder.path()).await;
+    let (_folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     kubectl.until("get configmap kube-root-ca.crt -o yaml", "BEGIN CERTIFICATE").await;
     kubectl.ok("run p --image=demo").await;
     let pod = kubectl.ok("get pod p -o yaml").await;
@@ -94,8 +82,7 @@ async fn pod_gets_a_service_account_and_its_bound_token_is_revoked_on_deletion()
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn forged_expired_and_foreign_tokens_are_rejected() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, kubectl) = cluster(folder.path()).await;
+    let (folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     let pem = std::fs::read_to_string(folder.path().join("kubernetes/sa.key")).expect("the key");
     let own = SigningKey::from_pem(&pem).expect("a key");
     let other = rcgen::KeyPair::generate().expect("made").serialize_pem();
@@ -139,16 +126,14 @@ async fn forged_expired_and_foreign_tokens_are_rejected() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn token_secret_is_populated_and_its_token_is_revoked_on_deletion() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, kubectl) = cluster(folder.path()).await;
+    let (_folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     let secret = |name: &str, account: &str| {
         format!(
             "{{apiVersion: v1, kind: Secret, type: kubernetes.io/service-account-token, metadata: \
              {{name: {name}, annotations: {{kubernetes.io/service-account.name: {account}}}}}}}"
         )
     };
-    let (code, text) = kubectl.apply(&secret("old", "default")).await;
-    assert_eq!(code, 0, "{text}");
+    apply(&kubectl, &secret("old", "default")).await;
     kubectl.until("describe secret old", "token:").await;
     let described = kubectl.ok("describe secret old").await;
     let token = described.lines().find_map(|line| line.strip_prefix("token:")).expect("a token");
@@ -160,14 +145,13 @@ async fn token_secret_is_populated_and_its_token_is_revoked_on_deletion() {
     kubectl.ok("delete secret old").await;
     assert_token_rejected(&dev, &kubectl, token).await;
     kubectl.apply(&secret("lost", "nobody")).await;
-    kubectl.ok("wait --for=delete secret/lost --timeout=20s").await;
+    kubectl.ok("wait --for=delete secret/lost").await;
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn oidc_discovery_jwks_and_token_review_are_served_for_token_verification() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, kubectl) = cluster(folder.path()).await;
+    let (folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     let page = kubectl.ok("get --raw /.well-known/openid-configuration").await;
     let page: Value = serde_json::from_str(&page).expect("JSON");
     assert_eq!(page["issuer"], "https://kubernetes.default.svc.cluster.local");

@@ -1,14 +1,11 @@
 //! Tests the admission plugins through kubectl.
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn pod_security_enforces_the_level_in_the_namespace_label() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "0"]).await;
     kubectl.ok("run old --image=x --privileged").await;
     let label = "label namespace default pod-security.kubernetes.io/enforce";
     let warned = kubectl.ok(&format!("{label}=baseline")).await;
@@ -33,9 +30,7 @@ async fn pod_security_enforces_the_level_in_the_namespace_label() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn claims_get_the_default_storage_class_and_pods_get_their_nodes_zone_label() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     let manifest = "
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
@@ -47,8 +42,7 @@ kind: PersistentVolumeClaim
 metadata: {name: data}
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
 ";
-    let (code, text) = kubectl.apply(manifest).await;
-    assert_eq!(code, 0, "{text}");
+    apply(&kubectl, manifest).await;
     assert_eq!(kubectl.ok("get pvc data -o jsonpath={.spec.storageClassName}").await, "disks");
     kubectl.ok("label nodes --all topology.kubernetes.io/zone=z1").await;
     kubectl.ok("run web --image=x").await;

@@ -5,10 +5,7 @@ use proto::etcdserverpb::request_op::Request as Operation;
 use serde_json::Value;
 use services::admin::admin_client::AdminClient;
 
-use crate::cluster::rig::wait_until;
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::shell::{Shell, assert_lines};
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 const POLICY: &str = "
 apiVersion: audit.k8s.io/v1
@@ -24,22 +21,14 @@ rules:
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn audit_log_records_users_and_actions_but_not_secret_data() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = free_ports();
-    let (_dev, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-    let (policy, log) = (folder.path().join("policy"), folder.path().join("audit.log"));
-    std::fs::write(&policy, POLICY).expect("written");
-    let flags = [
-        format!("--audit-policy-file={}", policy.display()),
-        format!("--audit-log-path={}", log.display()),
-    ];
-    let server = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-    let kubectl = Kubectl::find(&server.kubeconfig);
+    let rig = Rig::start().await;
+    rig.write("policy", POLICY);
+    let (_api, kubectl) = rig.serve("--audit-policy-file=policy --audit-log-path=audit.log").await;
     kubectl.ok("create secret generic s --from-literal=password=hunter2").await;
     kubectl.ok("create configmap c --from-literal=colour=blue").await;
     kubectl.ok("get configmap c").await;
-    kubectl.as_user(port + 100, "wrong", "{token: wrong}").run("delete configmap c").await;
-    let text = std::fs::read_to_string(&log).expect("a log");
+    kubectl.as_user(rig.port, "wrong", "{token: wrong}").run("delete configmap c").await;
+    let text = std::fs::read_to_string(rig.path("audit.log")).expect("a log");
     assert!(!text.contains("hunter2") && !text.contains("aHVudGVyMg"), "{text}");
     let events: Vec<Value> =
         text.lines().map(|line| serde_json::from_str(line).expect("an event")).collect();

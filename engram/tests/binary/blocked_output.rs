@@ -7,10 +7,8 @@ use rustix::process::Signal;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::cluster::rig::{start_cluster, wait_until};
-use crate::config::plain_http;
-use crate::shell::{Shell, identity};
-use crate::support::{Process, TIMEOUT, free_ports};
+use crate::cluster::rig::start_cluster;
+use crate::support::*;
 
 /// Returns a pipe on which the next write blocks.
 fn create_full_pipe() -> (PipeReader, PipeWriter) {
@@ -22,11 +20,11 @@ fn create_full_pipe() -> (PipeReader, PipeWriter) {
 }
 
 /// Starts `engram LINE` with both outputs on a full pipe, and checks that it serves requests.
-async fn start_blocked(shell: &Shell, line: &str, port: u16) -> (Process, PipeReader) {
+async fn start_blocked(shell: &Shell, line: &str, port: u16) -> (Server, PipeReader) {
     let (reader, writer) = create_full_pipe();
     let mut command = shell.command(line);
     command.stdout(writer.try_clone().expect("cloned")).stderr(writer);
-    let process = Process { child: command.spawn().expect("it starts"), port };
+    let process = Server { child: command.spawn().expect("it starts"), port };
     let serving = async {
         wait_until("the port", async || TcpStream::connect(("127.0.0.1", port)).await.is_ok())
             .await;
@@ -40,12 +38,7 @@ async fn start_blocked(shell: &Shell, line: &str, port: u16) -> (Process, PipeRe
 #[tokio::test]
 async fn member_serves_while_its_log_is_blocked_and_writes_the_lines_before_it_exits() {
     let (shell, port) = (Shell::new(), free_ports());
-    let line = format!(
-        "server {} --listen-client-urls=http://127.0.0.1:{port} \
-         --advertise-client-urls=http://127.0.0.1:{port} --listen-peer-urls=http://127.0.0.1:{}",
-        identity(&[port], 0),
-        port + 1
-    );
+    let line = member_line(&[port], 0);
     let (mut member, mut reader) = start_blocked(&shell, &line, port).await;
     assert!(plain_http(port, "/livez").await.contains(" 200 "));
     assert!(plain_http(port, "/metrics").await.contains("\nengram_log_dropped_lines_total 0"));
@@ -77,6 +70,6 @@ async fn repeated_init_starts_its_server_while_the_output_is_blocked() {
     let (_reader, writer) = create_full_pipe();
     let mut command = server.command(&format!("init {} --store-only", server.flags()));
     command.stdout(writer.try_clone().expect("cloned")).stderr(writer);
-    let _process = Process { child: command.spawn().expect("it starts"), port: server.port };
+    let _process = Server { child: command.spawn().expect("it starts"), port: server.port };
     wait_until("the server", async || server.run("status").await.0 == 0).await;
 }

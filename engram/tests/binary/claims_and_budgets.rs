@@ -1,29 +1,12 @@
 //! Tests, through kubectl, the mechanisms that block a deletion: claim protection and disruption
 //! budgets. Also covers the garbage collection of finished pods.
 
-use std::path::Path;
-
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, command, engram, free_ports};
-
-/// Starts `engram dev` and returns it with a kubectl.
-async fn cluster(folder: &Path) -> (Process, Kubectl) {
-    let (dev, _) = Process::dev(folder, free_ports(), &[]).await;
-    let kubectl = Kubectl::find(&folder.join("kubeconfig"));
-    (dev, kubectl)
-}
-
-async fn apply(kubectl: &Kubectl, folder: &Path, objects: &str) {
-    let file = folder.join("objects.yaml");
-    std::fs::write(&file, objects).expect("written");
-    kubectl.ok(&format!("apply -f {}", file.display())).await;
-}
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn deleting_a_claim_or_a_namespace_with_claims_completes() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, kubectl) = cluster(folder.path()).await;
+    let (_folder, _dev, kubectl) = dev_cluster(&[]).await;
     kubectl.ok("create namespace team").await;
     let claim = |name: &str| {
         format!(
@@ -32,16 +15,15 @@ async fn deleting_a_claim_or_a_namespace_with_claims_completes() {
              1Gi}}}}}}\n---\n"
         )
     };
-    apply(&kubectl, folder.path(), &(claim("one") + &claim("two"))).await;
-    kubectl.ok("delete pvc one -n team --timeout=20s").await;
-    kubectl.ok("delete namespace team --timeout=20s").await;
+    apply(&kubectl, &(claim("one") + &claim("two"))).await;
+    kubectl.ok("delete pvc one -n team").await;
+    kubectl.ok("delete namespace team").await;
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn only_the_first_empty_patch_of_a_claim_changes_its_resource_version() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, kubectl) = cluster(folder.path()).await;
+    let (folder, _dev, kubectl) = dev_cluster(&[]).await;
     // No controller writes to a claim whose class is missing.
     let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: a}, spec: \
         {storageClassName: none, accessModes: [ReadWriteOnce], \
@@ -59,13 +41,12 @@ async fn only_the_first_empty_patch_of_a_claim_changes_its_resource_version() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn node_drain_respects_the_pod_disruption_budget() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, kubectl) = cluster(folder.path()).await;
+    let (_folder, _dev, kubectl) = dev_cluster(&[]).await;
     // Wait for all three nodes, so that each of them gets pods.
     let is_ready = |text: &str| text.matches(" Ready ").count() == 3;
     kubectl.until_matches("get nodes", "three that are ready", is_ready).await;
     kubectl.ok("create deployment web --image=demo --replicas=6").await;
-    kubectl.ok("rollout status deployment/web --timeout=20s").await;
+    kubectl.ok("rollout status deployment/web").await;
     kubectl.ok("create poddisruptionbudget web --selector=app=web --min-available=100%").await;
     kubectl.until("get pdb web -o jsonpath={.status.expectedPods}", "6").await;
     let drain = "drain node-1 --ignore-daemonsets --timeout=1s";
@@ -74,7 +55,7 @@ async fn node_drain_respects_the_pod_disruption_budget() {
     assert!(text.contains("would violate the pod's disruption budget"), "{text}");
     kubectl.ok("patch pdb web -p {\"spec\":{\"minAvailable\":\"50%\"}}").await;
     kubectl.until("get pdb web -o jsonpath={.status.disruptionsAllowed}", "3").await;
-    kubectl.ok("drain node-1 --ignore-daemonsets --timeout=20s").await;
+    kubectl.ok("drain node-1 --ignore-daemonsets").await;
     let left = kubectl.ok("get pods --field-selector=spec.nodeName=node-1").await;
     assert!(left.contains("No resources found"), "{left}");
 }
@@ -82,8 +63,7 @@ async fn node_drain_respects_the_pod_disruption_budget() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn pod_gc_keeps_only_the_newest_finished_pods() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, kubectl) = cluster(folder.path()).await;
+    let (folder, dev, kubectl) = dev_cluster(&[]).await;
     let kubeconfig = format!("--kubeconfig={}", folder.path().join("kubeconfig").display());
     let args = [
         "controllers",
@@ -93,13 +73,13 @@ async fn pod_gc_keeps_only_the_newest_finished_pods() {
         "--terminated-pod-gc-threshold=1",
     ];
     let collector = command(engram(), &args).spawn().expect("it starts");
-    let _collector = Process { child: collector, port: dev.port };
+    let _collector = Server { child: collector, port: dev.port };
     for name in ["a", "b", "c"] {
         let run = format!("run {name} --image=demo --restart=Never --command -- sh -c true");
         kubectl.ok(&run).await;
         let phase = format!("get pod {name} -o jsonpath={{.status.phase}}");
         kubectl.until(&phase, "Succeeded").await;
     }
-    kubectl.ok("wait --for=delete pod/a pod/b --timeout=25s").await;
+    kubectl.ok("wait --for=delete pod/a pod/b").await;
     kubectl.ok("get pod c").await;
 }

@@ -2,65 +2,46 @@
 //! lines that it accepts, its leases, and how it reaches the API server.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
-use crate::tls::wait_for_log_line;
+use crate::support::*;
 
 const MANAGER: &str = "kube-controller-manager";
 const SCHEDULER: &str = "kube-scheduler";
 const WAITING: &str = "another process has the lease";
-
-const ADMIN: &str = "--kubeconfig=api/admin.kubeconfig --secure-port=0";
+const QUICK_RETRY: &str = "--leader-elect-retry-period=500ms";
+const ADMIN: &str = "--kubeconfig=pki/admin.kubeconfig --secure-port=0";
 
 /// A store and an API server with RBAC. Its folder has a kubeconfig for each program's user.
 struct RbacCluster {
     kubectl: Kubectl,
-    port: u16,
-    _processes: [Process; 2],
-    folder: tempfile::TempDir,
+    _api: Server,
+    rig: Rig,
 }
 
 impl RbacCluster {
     async fn start() -> Self {
-        let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-        let (store, _) =
-            Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-        let tokens = folder.path().join("tokens");
+        let rig = Rig::start().await;
         let lines = [MANAGER, SCHEDULER].map(|name| format!("{name},system:{name},{name}\n"));
-        std::fs::write(&tokens, lines.concat()).expect("written");
-        let tokens = format!("--token-auth-file={}", tokens.display());
-        let plugin = "--enable-admission-plugins=OwnerReferencesPermissionEnforcement".to_owned();
-        let flags = ["--authorization-mode=Node,RBAC".to_owned(), tokens, plugin];
-        let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-        let kubectl = Kubectl::find(&api.kubeconfig);
-        let cluster = Self { kubectl, port, _processes: [store, api.process], folder };
+        rig.write("tokens", &lines.concat());
+        let flags = "--authorization-mode=Node,RBAC --token-auth-file=tokens \
+                     --enable-admission-plugins=OwnerReferencesPermissionEnforcement";
+        let (_api, kubectl) = rig.serve(flags).await;
+        let cluster = Self { kubectl, _api, rig };
         for name in [MANAGER, SCHEDULER] {
-            let server = format!("https://127.0.0.1:{}", port + 100);
-            let server = json!({"server": server, "certificate-authority": "api/ca.crt"});
+            let server = format!("https://127.0.0.1:{}", cluster.rig.port);
+            let server = json!({"server": server, "certificate-authority": "pki/ca.crt"});
             cluster.write_kubeconfig(&format!("{name}.conf"), &server, &json!({"token": name}));
         }
         cluster
     }
 
-    fn write(&self, file: &str, text: &str) {
-        std::fs::write(self.folder.path().join(file), text).expect("written");
-    }
-
     fn write_kubeconfig(&self, file: &str, cluster: &Value, user: &Value) {
-        let kubeconfig = json!({
-            "clusters": [{"name": "c", "cluster": cluster}],
-            "users": [{"name": "u", "user": user}],
-            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
-            "current-context": "x",
-        });
-        self.write(file, &kubeconfig.to_string());
+        self.rig.write(file, &format_kubeconfig(cluster, user));
     }
 
     fn run(&self, name: &str, line: &str) -> Program {
@@ -69,9 +50,9 @@ impl RbacCluster {
 
     /// Starts a binary under a name, in the cluster's folder and with only these variables.
     fn run_binary(&self, binary: &Path, name: &str, line: &str, env: &[(&str, &str)]) -> Program {
-        let own = tempfile::tempdir_in(&self.folder).expect("a folder").keep();
+        let own = tempfile::tempdir_in(&self.rig.folder).expect("a folder").keep();
         let mut command = rig::with_this_thread(&link(binary, &own, name));
-        command.args(line.split_whitespace()).current_dir(&self.folder);
+        command.args(line.split_whitespace()).current_dir(&self.rig.folder);
         command.env_clear().envs(env.iter().copied());
         Program(rig::Process::start(name, command, &own.join("log")).expect("it starts"))
     }
@@ -91,7 +72,7 @@ struct Program(rig::Process);
 
 impl Program {
     async fn wait_for(&self, text: &str) -> String {
-        wait_for_log_line(self.0.log(), text).await
+        wait_for_log_line(self.0.log(), &[text]).await
     }
 
     fn has_logged(&self, text: &str) -> bool {
@@ -99,8 +80,7 @@ impl Program {
     }
 
     async fn wait_for_exit(&mut self) -> Option<i32> {
-        let exit = async || self.0.status().expect("a status").ok_or_else(String::new);
-        rig::pause::until("the exit", TIMEOUT, exit).await.expect("it exits").code()
+        eventually("the exit", async || self.0.status().expect("a status")).await.code()
     }
 
     async fn stop(mut self) {
@@ -152,7 +132,7 @@ async fn every_flag_and_controller_in_the_help_of_kubernetes_is_known() {
 #[ignore = "needs kubectl"]
 async fn scheduler_serves_metrics_and_uses_its_lease_namespace_and_tls_version() {
     let cluster = RbacCluster::start().await;
-    let port = cluster.port + 200;
+    let port = cluster.rig.port + 100;
     let flags = "--leader-elect-resource-namespace=default --tls-min-version=VersionTLS13";
     let line = format!("{ADMIN} {flags} --bind-address=127.0.0.1 --secure-port={port}");
     let scheduler = cluster.run(SCHEDULER, &line);
@@ -163,15 +143,10 @@ async fn scheduler_serves_metrics_and_uses_its_lease_namespace_and_tls_version()
     let monitor = cluster.kubectl.as_user(port, "monitor", &format!("{{token: {MANAGER}}}"));
     monitor.until("get --raw /metrics", "engram_controllers_up{controller=\"scheduler\"} 1").await;
 
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let client = rustls::ClientConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&rustls::version::TLS12])
-        .expect("supported")
+    let client = rustls::ClientConfig::builder_with_protocol_versions(&[&rustls::version::TLS12])
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth();
-    let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
-    let connector = tokio_rustls::TlsConnector::from(Arc::new(client));
-    let handshake = connector.connect("localhost".try_into().expect("a name"), stream).await;
+    let handshake = connect_tls(client, "localhost", port).await;
     let error = handshake.expect_err("TLS 1.2 is off").to_string();
     assert!(error.contains("received fatal alert"), "{error}");
 }
@@ -191,7 +166,7 @@ async fn controller_manager_waits_for_the_lease_of_kubernetes_and_exits_if_it_lo
     };
     for lease in [MANAGER, "engram-controllers"] {
         give(lease, "other").await;
-        let mut manager = cluster.run(MANAGER, &format!("{ADMIN} --controllers=ttl"));
+        let mut manager = cluster.run(MANAGER, &format!("{ADMIN} --controllers=ttl {QUICK_RETRY}"));
         assert!(manager.wait_for(WAITING).await.contains(lease));
         assert!(!manager.has_logged("leading"));
         give(lease, "").await;
@@ -213,7 +188,7 @@ async fn controllers_of_the_last_release_and_of_this_one_never_lead_at_the_same_
             let old = cluster.run_binary(&last_release, name, &line, &[]);
             old.wait_for("leading").await;
             let old_leases = cluster.held_leases("kube-system").await;
-            let new = cluster.run(name, &line);
+            let new = cluster.run(name, &format!("{line} {QUICK_RETRY}"));
             new.wait_for(WAITING).await;
             assert!(!new.has_logged("leading"), "{name} {flag}");
             old.stop().await;
@@ -230,13 +205,13 @@ async fn controllers_of_the_last_release_and_of_this_one_never_lead_at_the_same_
 #[ignore = "needs kubectl"]
 async fn files_of_a_kubeconfig_are_found_in_its_folder_or_else_in_the_working_directory() {
     let cluster = RbacCluster::start().await;
-    cluster.write("api/token", SCHEDULER);
-    let server = format!("https://127.0.0.1:{}", cluster.port + 100);
-    for prefix in ["", "api/"] {
+    cluster.rig.write("pki/token", SCHEDULER);
+    let server = format!("https://127.0.0.1:{}", cluster.rig.port);
+    for prefix in ["", "pki/"] {
         let server = json!({"server": server, "certificate-authority": format!("{prefix}ca.crt")});
         let user = json!({"tokenFile": format!("{prefix}token")});
-        cluster.write_kubeconfig("api/relative", &server, &user);
-        let scheduler = cluster.run(SCHEDULER, "--kubeconfig=api/relative --secure-port=0");
+        cluster.write_kubeconfig("pki/relative", &server, &user);
+        let scheduler = cluster.run(SCHEDULER, "--kubeconfig=pki/relative --secure-port=0");
         scheduler.wait_for("leading").await;
         scheduler.stop().await;
     }
@@ -268,7 +243,7 @@ async fn start_proxy(port: u16) -> std::net::SocketAddr {
 #[ignore = "needs kubectl"]
 async fn proxy_of_the_environment_or_the_kubeconfig_is_used_unless_the_server_is_exempt() {
     let cluster = RbacCluster::start().await;
-    let port = cluster.port + 100;
+    let port = cluster.rig.port;
     let proxy = format!("http://u:p%40@{}", start_proxy(port).await);
     // This address reaches the local API server, although it is not a loopback address.
     let direct = format!("https://0.0.0.0:{port}");
@@ -281,7 +256,7 @@ async fn proxy_of_the_environment_or_the_kubeconfig_is_used_unless_the_server_is
         let server = json!({
             "server": server,
             "proxy-url": proxy_url,
-            "certificate-authority": "api/ca.crt",
+            "certificate-authority": "pki/ca.crt",
             "tls-server-name": "localhost",
         });
         cluster.write_kubeconfig("proxied", &server, &json!({"token": SCHEDULER}));
@@ -308,8 +283,7 @@ async fn flags_set_the_recycling_timeout_and_the_number_of_mirrored_addresses() 
         {apiVersion: v1, kind: PersistentVolume, metadata: {name: a}, spec: \
          {capacity: {storage: 2Gi}, accessModes: [ReadWriteOnce], hostPath: {path: /tmp/a}, \
          persistentVolumeReclaimPolicy: Recycle, claimRef: {namespace: default, name: a, uid: a}}}";
-    let (code, text) = cluster.kubectl.apply(objects).await;
-    assert_eq!(code, 0, "{text}");
+    apply(&cluster.kubectl, objects).await;
     cluster.kubectl.until("get events", "A max of 1 addresses can be mirrored").await;
     cluster.kubectl.until("get pod recycler-for-a -o yaml", "activeDeadlineSeconds: 100").await;
 }
@@ -319,7 +293,7 @@ async fn flags_set_the_recycling_timeout_and_the_number_of_mirrored_addresses() 
 async fn empty_fields_a_missing_scheme_and_a_malformed_proxy_variable_are_tolerated() {
     let cluster = RbacCluster::start().await;
     let server = json!({
-        "server": format!("127.0.0.1:{}", cluster.port + 100), "insecure-skip-tls-verify": true,
+        "server": format!("127.0.0.1:{}", cluster.rig.port), "insecure-skip-tls-verify": true,
         "certificate-authority": "", "tls-server-name": "",
     });
     let user = json!({"token": SCHEDULER, "tokenFile": "", "username": "", "password": ""});
@@ -332,7 +306,7 @@ async fn empty_fields_a_missing_scheme_and_a_malformed_proxy_variable_are_tolera
 #[ignore = "needs kubectl"]
 async fn log_names_the_reason_why_the_api_server_cannot_be_reached() {
     let cluster = RbacCluster::start().await;
-    let server = json!({"server": format!("https://127.0.0.1:{}", cluster.port + 100)});
+    let server = json!({"server": format!("https://127.0.0.1:{}", cluster.rig.port)});
     cluster.write_kubeconfig("no-ca", &server, &json!({}));
     let scheduler = cluster.run(SCHEDULER, "--kubeconfig=no-ca --secure-port=0");
     let line = scheduler.wait_for("waiting for the API server").await;

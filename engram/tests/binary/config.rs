@@ -2,24 +2,21 @@
 //! etcd use them.
 
 use std::path::Path;
-use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::certificates::{Ca, CertificateSpec};
-use crate::support::{Process, command, engram, free_ports, run};
+use crate::support::*;
 
 /// Creates a symlink to `engram` named `etcd`, and returns its path.
-fn etcd(folder: &Path) -> std::path::PathBuf {
+fn link_as_etcd(folder: &Path) -> std::path::PathBuf {
     let etcd = folder.join("etcd");
     std::os::unix::fs::symlink(engram(), &etcd).expect("a link");
     etcd
 }
 
-async fn ready(program: &Path, args: &[String], port: u16) -> Process {
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let child = command(program, &args).spawn().expect("it starts");
-    Process::once_logged(child, port, "ready to serve client requests").await
+async fn ready(program: &Path, args: &[String], port: u16) -> Server {
+    Server::once_logged(command(program, &[]).args(args).spawn().expect("it starts"), port, READY)
+        .await
 }
 
 /// Uses kubeadm's flags for a first control plane node (cmd/kubeadm/app/phases/etcd/local.go), in
@@ -59,7 +56,7 @@ async fn server_starts_with_the_flags_of_kubeadms_static_pod() {
     ];
     let args: Vec<String> =
         rows.into_iter().map(|(name, value)| format!("--{name}={value}")).collect();
-    let _process = ready(&etcd(folder.path()), &args, port).await;
+    let _process = ready(&link_as_etcd(folder.path()), &args, port).await;
     for probe in ["/livez", "/readyz"] {
         let response = plain_http(metrics, probe).await;
         assert!(response.starts_with("HTTP/1.0 200"), "{probe}: {response}");
@@ -84,19 +81,8 @@ async fn server_starts_with_the_etcd_flags_of_kwokctl() {
         "--quota-backend-bytes=8589934592".to_owned(),
         format!("--data-dir={}", folder.path().join("data").display()),
     ];
-    let process = ready(&etcd(folder.path()), &args, port).await;
+    let process = ready(&link_as_etcd(folder.path()), &args, port).await;
     process.put("a", "1").await;
-}
-
-pub(crate) async fn plain_http(port: u16, path: &str) -> String {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await;
-    let mut stream = stream.expect("open");
-    let request = format!("GET {path} HTTP/1.0\r\nHost: a\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("text");
-    response
 }
 
 #[tokio::test]
@@ -124,22 +110,9 @@ async fn config_file_overrides_flags_and_can_serve_http_on_a_separate_port() {
     let process = ready(engram(), &args, port).await;
     process.put("a", "1").await;
     assert!(plain_http(port + 100, "/health").await.contains(r#""health":"true""#));
-    let grpc_port = tokio::time::timeout(Duration::from_secs(5), rejects_http1(port)).await;
-    assert!(grpc_port.expect("it responds or disconnects"), "gRPC's port serves no pages");
-}
-
-/// Returns whether an HTTP/1 request for `/health` fails on this port.
-async fn rejects_http1(port: u16) -> bool {
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await;
-    let mut stream = stream.expect("open");
-    stream
-        .write_all(b"GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
-        .await
-        .expect("sent");
-    let mut response = Vec::new();
-    drop(stream.read_to_end(&mut response).await);
-    !response.starts_with(b"HTTP/1.1 200")
+    let request = "GET /health HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+    let response = exchange(connect(port).await, request).await;
+    assert!(!response.starts_with("HTTP/1.1 200"), "gRPC's port serves no pages");
 }
 
 #[tokio::test]
@@ -171,7 +144,7 @@ async fn missing_or_invalid_config_file_fails_startup_with_a_reason() {
 #[tokio::test]
 async fn invalid_arguments_exit_with_etcds_codes_and_messages() {
     let folder = tempfile::tempdir().expect("a folder");
-    let etcd = etcd(folder.path());
+    let etcd = link_as_etcd(folder.path());
     let rows: [(&[&str], i32, &str); 5] = [
         (&["--bogus"], 2, "flag provided but not defined: -bogus"),
         (&["--feature-gates=Foo=true"], 2, "unrecognized feature gate: Foo"),
@@ -211,20 +184,8 @@ async fn a_healthy_run_logs_etcds_lines_and_no_error() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let log = folder.path().join("log");
-    let peer = format!("http://127.0.0.1:{}", port + 1);
-    let args = [
-        "server".to_owned(),
-        "--name=a".to_owned(),
-        format!("--data-dir={}", folder.path().join("data").display()),
-        format!("--listen-client-urls=http://127.0.0.1:{port}"),
-        format!("--advertise-client-urls=http://127.0.0.1:{port}"),
-        format!("--listen-peer-urls={peer}"),
-        format!("--initial-advertise-peer-urls={peer}"),
-        format!("--initial-cluster=a={peer}"),
-        "--log-level=debug".to_owned(),
-        format!("--log-outputs=stderr,{}", log.display()),
-    ];
-    let mut process = ready(engram(), &args, port).await;
+    let flags = format!("--log-level=debug --log-outputs=stderr,{}", log.display());
+    let mut process = start_member(&folder.path().join("data"), port, &flags).await;
     process.put("a", "1").await;
     let (status, _) = process.stop(Signal::TERM).await;
     assert!(status.success(), "{status}");
@@ -261,9 +222,8 @@ async fn console_log_format_separates_fields_with_tabs() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let log = folder.path().join("log");
-    let outputs = format!("stderr,{}", log.display());
-    let first = ["server", "--log-format", "console", "--log-outputs", outputs.as_str()];
-    let mut process = Process::server(engram(), &first, &folder.path().join("data"), port).await;
+    let flags = format!("--log-format console --log-outputs stderr,{}", log.display());
+    let mut process = start_member(&folder.path().join("data"), port, &flags).await;
     // The log outputs are written one after another, so the file is complete only after the process
     // has exited.
     process.stop(Signal::TERM).await;

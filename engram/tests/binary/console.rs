@@ -3,32 +3,21 @@
 
 use std::path::Path;
 
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::shell::Shell;
-use crate::support::{Process, engram, free_ports, run};
-
-async fn member(folder: &Path, flags: &[&str]) -> Process {
-    let (port, args) = (free_ports(), [&["server"], flags].concat());
-    Process::server(engram(), &args, &folder.join(port.to_string()), port).await
-}
+use crate::support::*;
 
 /// Sends a request, asserts its status code, and returns the whole response.
-async fn response(member: &Process, request: &str, host: &str, status: u16) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", member.port)).await.expect("open");
+async fn response(member: &Server, request: &str, host: &str, status: u16) -> String {
     let head = format!("{request} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-    stream.write_all(head.as_bytes()).await.expect("sent");
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.expect("text");
+    let text = exchange(connect(member.port).await, &head).await;
     assert!(text.starts_with(&format!("HTTP/1.1 {status} ")), "{request} as {host}: {text}");
     text
 }
 
 #[tokio::test]
 async fn console_files_are_served_unchanged_with_a_strict_content_security_policy() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let member = member(folder.path(), &[]).await;
+    let (_folder, member) = new_member("").await;
     let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("../server/console");
     for file in std::fs::read_dir(files).expect("the console's folder") {
         let file = file.expect("a file");
@@ -50,7 +39,6 @@ async fn console_files_are_served_unchanged_with_a_strict_content_security_polic
 
 #[tokio::test]
 async fn console_is_served_to_non_loopback_host_names_only_when_enabled() {
-    let folder = tempfile::tempdir().expect("a folder");
     let rows: [(&[&str], &str, u16, &str); 5] = [
         (&[], "store.example", 403, "--console=everywhere"),
         (&["--console=everywhere"], "store.example", 200, "<title>Engram"),
@@ -59,7 +47,7 @@ async fn console_is_served_to_non_loopback_host_names_only_when_enabled() {
         (&["--enable-grpc-gateway=false"], "localhost", 404, "--enable-grpc-gateway"),
     ];
     for (flags, host, status, expected) in rows {
-        let member = member(folder.path(), flags).await;
+        let (_folder, member) = new_member(&flags.join(" ")).await;
         let text = response(&member, "GET /console/", host, status).await;
         assert!(text.contains(expected), "{flags:?}: {text}");
     }
@@ -82,7 +70,7 @@ async fn ctl_console_passes_on_exactly_the_calls_that_only_read() {
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let url = lines.next_line().await.expect("text").expect("a URL");
     let secret = url.split('/').nth(3).expect("a secret");
-    let console = Process { child, port: port + 100 };
+    let console = Server { child, port: port + 100 };
     let others = "kv/txn lease/keepalive maintenance/snapshot auth/authenticate engram/replay none";
     for (paths, status) in [("engram/versions maintenance/status", 200), (others, 403)] {
         for path in paths.split(' ') {

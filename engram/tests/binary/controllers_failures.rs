@@ -18,10 +18,8 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{Notify, Semaphore};
 
-use crate::cluster::rig::wait_until;
 use crate::controllers_isolation::workload;
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
+use crate::support::*;
 
 const LEASE: &str = "lease/kube-controller-manager -n kube-system";
 
@@ -50,21 +48,17 @@ pub(crate) struct Proxied {
     rule: Arc<Mutex<FaultRule>>,
     url: String,
     port: u16,
-    _processes: (Process, Process, tempfile::TempDir),
+    _processes: (Server, Rig),
 }
 
 impl Proxied {
     pub(crate) async fn start() -> Self {
-        let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-        let store = folder.path().join("store");
-        let (store, _) = Process::dev(&store, port, &["--no-kubernetes"]).await;
-        let flags = ["--disable-admission-plugins=ServiceAccount".to_owned()];
-        let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-        let kubectl = Kubectl::find(&api.kubeconfig);
+        let rig = Rig::start().await;
+        let (api, kubectl) = rig.serve("--disable-admission-plugins=ServiceAccount").await;
         let rule: FaultRule = Box::new(|_, _| None);
         let rule = Arc::new(Mutex::new(rule));
-        let url = start_proxy(&api.kubeconfig, Arc::clone(&rule)).await;
-        Self { kubectl, rule, url, port, _processes: (store, api.process, folder) }
+        let url = start_proxy(&rig.kubeconfig(), Arc::clone(&rule)).await;
+        Self { kubectl, rule, url, port: rig.store.port, _processes: (api, rig) }
     }
 
     pub(crate) fn set_rule(
@@ -74,21 +68,20 @@ impl Proxied {
         *self.rule.lock().expect("not poisoned") = Box::new(rule);
     }
 
-    pub(crate) async fn start_controllers(&self, flags: &[&str]) -> Process {
+    pub(crate) async fn start_controllers(&self, flags: &[&str]) -> Server {
         self.start_controllers_until(flags, "leading").await
     }
 
     /// Starts the controllers, and waits until they log the given text.
-    async fn start_controllers_until(&self, flags: &[&str], logged: &str) -> Process {
+    async fn start_controllers_until(&self, flags: &[&str], logged: &str) -> Server {
         let (master, port) = (format!("--master={}", self.url), self.port + 200);
         let args = ["controllers", &master, &format!("--secure-port={port}")];
         let child = command(engram(), &[&args, flags].concat()).spawn().expect("it starts");
-        Process::once_logged(child, port, logged).await
+        Server::once_logged(child, port, logged).await
     }
 
     pub(crate) async fn create(&self, object: &Value) {
-        let (code, text) = self.kubectl.apply(&object.to_string()).await;
-        assert_eq!(code, 0, "{text}");
+        apply(&self.kubectl, &object.to_string()).await;
     }
 
     async fn count_pods(&self, app: &str) -> usize {
@@ -170,8 +163,7 @@ async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests
     assert!(holder.starts_with(&format!("{}_", host.trim())), "{holder} names its machine");
     let taken = json!({"spec": {"holderIdentity": "other", "leaseDurationSeconds": 600}});
     cluster.kubectl.ok(&format!("patch lease/engram-controllers -n kube-system -p {taken}")).await;
-    let ended = tokio::time::timeout(TIMEOUT, controllers.child.wait()).await;
-    assert_eq!(ended.expect("it exits").expect("a status").code(), Some(1));
+    assert_eq!(controllers.wait_for_exit().await.code(), Some(1));
     let status = cluster.kubectl.ok("get replicaset web -o jsonpath={.status.conditions}").await;
     assert_eq!(status, "", "the failed creation is not reported after the loss");
 }
@@ -179,9 +171,7 @@ async fn controllers_that_lose_their_lease_exit_without_finishing_their_requests
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn dev_stays_ready_without_the_controller_lease_and_resumes_on_regaining_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     let give_to = |holder| json!({"spec": {"holderIdentity": holder, "leaseDurationSeconds": 600}});
     kubectl.ok(&format!("patch {LEASE} -p {}", give_to("other"))).await;
     kubectl.until("get --raw /metrics", "engram_controllers_leading 0").await;
@@ -275,13 +265,13 @@ async fn replica_set_whose_pods_keep_failing_is_slowed_down() {
 #[ignore = "needs kubectl"]
 async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let (_dev, _) = Process::dev(folder.path(), port, &["--sim-nodes", "0"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_dev, _) = start_dev(folder.path(), port, &["--sim-nodes", "0"]).await;
+    let kubectl = Kubectl::new(&folder.path().join("kubeconfig"));
     let kubeconfig = format!("--kubeconfig={}", folder.path().join("kubeconfig").display());
     let args =
         ["controllers", &kubeconfig, "--controllers=ttl", &format!("--secure-port={}", port + 200)];
     let child = command(engram(), &args).spawn().expect("it starts");
-    let _controllers = Process::once_logged(child, port, "leading").await;
+    let _controllers = Server::once_logged(child, port, "leading").await;
     let anonymous = kubectl.as_user(port + 200, "nobody", "{username: nobody, password: x}");
     anonymous.until("get --raw /healthz?verbose", "[+]ttl-controller ok\n[+]watches ok").await;
     assert_eq!(anonymous.ok("get --raw /livez").await, "ok");
@@ -300,8 +290,7 @@ async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
 
 #[tokio::test]
 async fn suspended_leader_holds_its_writes_and_resumes_unless_another_process_had_the_lease() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
+    let (folder, dev, _) = dev_cluster(&["--sim-nodes", "0"]).await;
     let api = ClusterApi::open(&folder.path().join("kubeconfig"), None).await.expect("a client");
     let mut election = Election::new("test", "me", Duration::from_secs(3));
     election.suspension_max = TIMEOUT * 10;
@@ -316,10 +305,7 @@ async fn suspended_leader_holds_its_writes_and_resumes_unless_another_process_ha
     let write = async |limit| tokio::time::timeout(limit, fenced.annotate("a", "b", "c")).await;
 
     dev.signal(Signal::STOP);
-    let held = rig::pause::until("writes are held", TIMEOUT, async || {
-        write(Duration::from_secs(1)).await.err().ok_or("not held".to_owned())
-    });
-    held.await.expect("the term is suspended");
+    wait_until("writes are held", async || write(Duration::from_secs(1)).await.is_err()).await;
     fenced.get("/version").await.expect("reads go on");
     dev.signal(Signal::CONT);
     write(TIMEOUT).await.expect("the term resumes").expect("the write is sent");
@@ -329,6 +315,6 @@ async fn suspended_leader_holds_its_writes_and_resumes_unless_another_process_ha
     let patch = hyper::Request::patch(path).header("content-type", "application/merge-patch+json");
     let patch = patch.body(br#"{"spec": {"holderIdentity": ""}}"#.to_vec()).expect("a request");
     api.0.request_text(patch).await.expect("patched");
-    tokio::time::timeout(TIMEOUT, leading).await.expect("the term ends").expect("no panic");
+    in_time("the term ends", leading).await.expect("no panic");
     assert!(write(TIMEOUT).await.expect("not held").is_err());
 }

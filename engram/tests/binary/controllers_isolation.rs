@@ -1,26 +1,22 @@
 //! Tests that an object with extreme values does not affect the controllers' work on other objects.
 
-use std::path::Path;
-
 use serde_json::{Value, json};
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, command, engram, free_ports};
+use crate::support::*;
 
 const NEVER: &str = "9999-12-31T23:59:59Z";
 
 /// An `engram dev` cluster with one node.
 struct Cluster {
     kubectl: Kubectl,
-    dev: Process,
+    dev: Server,
     folder: tempfile::TempDir,
 }
 
 impl Cluster {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-        Self { kubectl: Kubectl::find(&folder.path().join("kubeconfig")), dev, folder }
+        let (folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
+        Self { kubectl, dev, folder }
     }
 
     async fn create(&self, object: &Value) {
@@ -40,14 +36,6 @@ impl Cluster {
             !counters.is_empty() && counters.iter().all(|it| it.ends_with(" 0")),
             "{counters:?}"
         );
-    }
-
-    fn peak_memory_mib(&self) -> u64 {
-        let id = self.dev.child.id().expect("it runs").to_string();
-        let status = std::fs::read_to_string(Path::new("/proc").join(id).join("status"));
-        let status = status.expect("a status");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
-        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") / 1024
     }
 }
 
@@ -135,7 +123,7 @@ async fn large_pod_template_is_not_copied_for_pods_that_are_never_created() {
     let cluster = Cluster::start().await;
     cluster.kubectl.ok("create quota none --hard=pods=0").await;
     cluster.wait_for("quota/none", ".status.used.pods", "0").await;
-    let before = cluster.peak_memory_mib();
+    let before = cluster.dev.peak_memory_mib();
     for kind in ["ReplicaSet", "StatefulSet", "Job"] {
         let name = kind.to_lowercase();
         let mut object = workload(kind, &name);
@@ -148,7 +136,7 @@ async fn large_pod_template_is_not_copied_for_pods_that_are_never_created() {
         cluster.wait_for(&events, ".items[*].reason", "FailedCreate").await;
         cluster.kubectl.ok(&format!("delete {kind}/{name}")).await;
     }
-    let growth = cluster.peak_memory_mib().saturating_sub(before);
+    let growth = cluster.dev.peak_memory_mib().saturating_sub(before);
     assert!(growth < 200, "{growth} MiB");
 }
 
@@ -171,13 +159,8 @@ async fn owner_names_with_url_syntax_do_not_stall_the_garbage_collector() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn bootstrap_token_that_expires_in_year_9999_stays_valid() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = free_ports();
-    let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-    let flags = ["--enable-bootstrap-token-auth".to_owned()];
-    let start = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags);
-    let api = start.await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("--enable-bootstrap-token-auth").await;
     for (id, end) in [("aaaaaa", NEVER), ("bbbbbb", "2001-01-01T00:00:00Z")] {
         let fields = [
             &format!("token-id={id}"),
@@ -192,11 +175,8 @@ async fn bootstrap_token_that_expires_in_year_9999_stays_valid() {
         );
         kubectl.ok(&secret).await;
     }
-    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
-    let flags = ["controllers", &kubeconfig, "--controllers=tokencleaner", "--secure-port=0"];
-    let child = command(engram(), &flags).spawn();
-    let _cleaner = Process::once_logged(child.expect("it starts"), port, "leading").await;
+    let _cleaner = rig.controllers("--controllers=tokencleaner", "leading").await;
     kubectl.until("get secret bootstrap-token-bbbbbb -n kube-system", "NotFound").await;
-    let holder = kubectl.as_user(port + 100, "holder", "{token: aaaaaa.0123456789abcdef}");
+    let holder = kubectl.as_user(rig.port, "holder", "{token: aaaaaa.0123456789abcdef}");
     assert!(holder.ok("auth whoami").await.contains("system:bootstrap:aaaaaa"));
 }

@@ -2,12 +2,10 @@
 //! the permissions that it needs.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use serde_json::Value;
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, command, engram, free_ports};
+use crate::support::*;
 
 const POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived, \
                       ResponseStarted], rules: [{level: Metadata}]}";
@@ -59,21 +57,16 @@ spec:
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn controllers_work_with_least_privilege_service_accounts() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = free_ports();
-    let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-    let (policy, log) = (folder.path().join("policy"), folder.path().join("audit.log"));
-    std::fs::write(&policy, POLICY).expect("written");
-    let flags = [
-        "--authorization-mode=Node,RBAC".to_owned(),
-        format!("--audit-policy-file={}", policy.display()),
-        format!("--audit-log-path={}", log.display()),
-    ];
-    let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
-    let _controllers = controllers(&folder.path().join("api"), port).await;
+    let rig = Rig::start().await;
+    rig.write("policy", POLICY);
+    let flags = "--authorization-mode=Node,RBAC --audit-policy-file=policy --audit-log-path=audit";
+    let (_api, kubectl) = rig.serve(flags).await;
+    let flags = "--use-service-account-credentials --kubeconfig=pki/controllers.kubeconfig \
+                 --root-ca-file=pki/ca.crt --service-account-private-key-file=pki/sa.key \
+                 --cluster-signing-cert-file=pki/ca.crt --cluster-signing-key-file=pki/ca.key";
+    let _controllers = rig.controllers(flags, "leading").await;
     exercise_controllers(&kubectl).await;
-    let events = std::fs::read_to_string(&log).expect("a log");
+    let events = std::fs::read_to_string(rig.path("audit")).expect("a log");
     let events: Vec<Value> =
         events.lines().map(|line| serde_json::from_str(line).expect("an event")).collect();
     assert_eq!(denied_requests(&events), BTreeSet::new());
@@ -93,31 +86,14 @@ async fn controllers_work_with_least_privilege_service_accounts() {
     assert!(masters.iter().all(|name| name == "\"engram-admin\""), "{masters:?}");
 }
 
-async fn controllers(certificates: &Path, port: u16) -> Process {
-    let file = |flag: &str, name: &str| format!("--{flag}={}", certificates.join(name).display());
-    let flags = [
-        "controllers".to_owned(),
-        "--use-service-account-credentials".to_owned(),
-        file("kubeconfig", "controllers.kubeconfig"),
-        file("root-ca-file", "ca.crt"),
-        file("service-account-private-key-file", "sa.key"),
-        file("cluster-signing-cert-file", "ca.crt"),
-        file("cluster-signing-key-file", "ca.key"),
-    ];
-    let args: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let child = command(engram(), &args).spawn().expect("it starts");
-    Process::once_logged(child, port, "leading").await
-}
-
 /// Gives nearly every controller work to do, and waits until that work is done.
 async fn exercise_controllers(kubectl: &Kubectl) {
     kubectl.ok("create namespace team").await;
     kubectl.ok("create quota all -n team --hard=pods=9,count/jobs.batch=9").await;
     kubectl.until("get serviceaccounts -n team", "default").await;
-    let (code, text) = kubectl.apply(WORKLOAD).await;
-    assert_eq!(code, 0, "{text}");
-    kubectl.ok("rollout status deployment/web -n team --timeout=25s").await;
-    kubectl.ok("wait job/once -n team --for=condition=complete --timeout=25s").await;
+    apply(kubectl, WORKLOAD).await;
+    kubectl.ok("rollout status deployment/web -n team").await;
+    kubectl.ok("wait job/once -n team --for=condition=complete").await;
     kubectl.until("get pdb web -n team -o jsonpath={.status.disruptionsAllowed}", "1").await;
     kubectl.until("get endpoints web -n team", ":80").await;
     kubectl.until("get endpointslices -n team", "80").await;
@@ -127,9 +103,9 @@ async fn exercise_controllers(kubectl: &Kubectl) {
     kubectl.until("get configmaps -n team", "kube-root-ca.crt").await;
     kubectl.ok("taint node node-1 gone=yes:NoExecute").await;
     kubectl.until("get pods -n team --field-selector=spec.nodeName=node-1", "No resources").await;
-    kubectl.ok("delete pvc data -n team --timeout=25s").await;
-    kubectl.ok("delete deployment web -n team --cascade=foreground --timeout=25s").await;
-    kubectl.ok("delete namespace team --timeout=25s").await;
+    kubectl.ok("delete pvc data -n team").await;
+    kubectl.ok("delete deployment web -n team --cascade=foreground").await;
+    kubectl.ok("delete namespace team").await;
 }
 
 /// Returns the verb, user and resource of every request that the authorizer rejected.

@@ -4,7 +4,7 @@ use controllers::joining::ClusterAdmin;
 use serde_json::{Value, json};
 
 use crate::controllers_isolation::workload;
-use crate::support::{Process, TIMEOUT, free_ports};
+use crate::support::*;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const APPS: &str = "/apis/apps/v1/namespaces/default";
@@ -13,14 +13,13 @@ const DEVICES: &str = "/apis/resource.k8s.io/v1/namespaces/default";
 /// An `engram dev` cluster with one node.
 struct Cluster {
     admin: ClusterAdmin,
-    dev: Process,
+    dev: Server,
     _folder: tempfile::TempDir,
 }
 
 impl Cluster {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
+        let (folder, dev, _) = dev_cluster(&["--sim-nodes", "1"]).await;
         let admin = ClusterAdmin::open(&folder.path().join("kubeconfig")).await;
         let cluster = Self { admin: admin.expect("a kubeconfig"), dev, _folder: folder };
         cluster.wait_for("/api/v1/namespaces/default/serviceaccounts", "\"uid\"", 1).await;
@@ -47,22 +46,8 @@ impl Cluster {
 
     /// Waits until the response for `path` contains `text` at least `count` times.
     async fn wait_for(&self, path: &str, text: &str, count: usize) {
-        let found = rig::pause::until(path, 2 * TIMEOUT, async || {
-            let found = self.count(path, text).await;
-            (found >= count).then_some(()).ok_or_else(|| format!("{found} times {text}"))
-        });
-        found.await.expect("the expected response");
-    }
-
-    fn read_proc(&self, file: &str) -> String {
-        let path = format!("/proc/{}/{file}", self.dev.child.id().expect("it runs"));
-        std::fs::read_to_string(path).expect("Linux")
-    }
-
-    fn peak_memory_mib(&self) -> u64 {
-        let status = self.read_proc("status");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a peak");
-        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") / 1024
+        let claim = format!("{path} has {count} times {text}");
+        wait_until(&claim, async || self.count(path, text).await >= count).await;
     }
 
     async fn assert_all_objects_were_read(&self) {
@@ -119,7 +104,7 @@ async fn controllers_read_embedded_json_with_deep_nesting_and_extreme_numbers() 
 async fn max_replica_workloads_are_rate_limited_and_do_not_delay_other_namespaces() {
     let cluster = Cluster::start().await;
     cluster.create("/api/v1/namespaces", &json!({"metadata": {"name": "other"}})).await;
-    let (before_mib, began) = (cluster.peak_memory_mib(), std::time::Instant::now());
+    let (before_mib, began) = (cluster.dev.peak_memory_mib(), std::time::Instant::now());
     let kinds = ["Deployment", "ReplicaSet", "StatefulSet", "Job"];
     let path = |kind: &str, namespace: &str| {
         let group = if kind == "Job" { "batch" } else { "apps" };
@@ -142,7 +127,7 @@ async fn max_replica_workloads_are_rate_limited_and_do_not_delay_other_namespace
         let count = cluster.count(&pods(kind), "\"no\":\"node\"").await as u64;
         assert!(count <= 20 * (began.elapsed().as_secs() + 2), "{kind}: {count} pods");
     }
-    let grown_mib = cluster.peak_memory_mib().saturating_sub(before_mib);
+    let grown_mib = cluster.dev.peak_memory_mib().saturating_sub(before_mib);
     assert!(grown_mib < 1024, "{grown_mib} MiB");
     cluster.assert_all_objects_were_read().await;
 }
@@ -150,7 +135,7 @@ async fn max_replica_workloads_are_rate_limited_and_do_not_delay_other_namespace
 #[tokio::test]
 async fn many_env_vars_referencing_a_large_annotation_use_bounded_memory() {
     let cluster = Cluster::start().await;
-    let before_mib = cluster.peak_memory_mib();
+    let before_mib = cluster.dev.peak_memory_mib();
     let source = json!({"fieldRef": {"fieldPath": "metadata.annotations['a']"}});
     let env: Value =
         (0..2000).map(|at| json!({"name": format!("V{at}"), "valueFrom": source})).collect();
@@ -159,7 +144,7 @@ async fn many_env_vars_referencing_a_large_annotation_use_bounded_memory() {
     cluster.create(PODS, &pod).await;
     cluster.wait_for(&format!("{PODS}/p"), "\"containerID\"", 1).await;
     cluster.send("GET", &format!("{PODS}/p/log?limitBytes=100"), String::new()).await;
-    let grown_mib = cluster.peak_memory_mib().saturating_sub(before_mib);
+    let grown_mib = cluster.dev.peak_memory_mib().saturating_sub(before_mib);
     assert!(grown_mib < 256, "{grown_mib} MiB");
 }
 

@@ -1,15 +1,14 @@
 //! Tests the server's measurable costs per request: memory, system calls and thread priority.
 
 use std::path::Path;
-use std::time::Duration;
 
 use futures::StreamExt as _;
 use proto::etcdserverpb as pb;
 
-use crate::support::{Process, TIMEOUT, engram, free_ports};
+use crate::support::*;
 
 /// Overwrites 100 keys with 256-byte values, from many concurrent clients.
-async fn overwrite(server: &Process, puts: u64) {
+async fn overwrite(server: &Server, puts: u64) {
     let kv = server.kv().await;
     let puts = futures::stream::iter(0..puts).for_each_concurrent(64, |number| {
         let mut kv = kv.clone();
@@ -24,19 +23,14 @@ async fn overwrite(server: &Process, puts: u64) {
 }
 
 /// Returns the server's anonymous resident memory, in bytes.
-fn memory_bytes(server: &Process) -> u64 {
-    let pid = server.child.id().expect("it runs");
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("procfs");
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("it has some");
-    let kib = line.trim().strip_suffix(" kB").expect("in kB");
-    kib.parse::<u64>().expect("a number") * 1024
+fn memory_bytes(server: &Server) -> u64 {
+    server.read_proc_number("status", "RssAnon:") * 1024
 }
 
 #[tokio::test]
 async fn put_retains_only_its_own_bytes_and_not_the_receive_buffer() {
     const PUTS: u64 = 3000;
-    let folder = tempfile::tempdir().expect("a folder");
-    let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
+    let (_folder, server) = new_member("").await;
     overwrite(&server, PUTS / 5).await;
     let before = memory_bytes(&server);
     overwrite(&server, PUTS).await;
@@ -46,31 +40,21 @@ async fn put_retains_only_its_own_bytes_and_not_the_receive_buffer() {
 }
 
 /// Returns the number of write system calls that the server has made (proc(5): `syscw`).
-fn writes(server: &Process) -> u64 {
-    let pid = server.child.id().expect("it runs");
-    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).expect("procfs");
-    let line = io.lines().find_map(|line| line.strip_prefix("syscw: ")).expect("it counts them");
-    line.parse().expect("a number")
+fn writes(server: &Server) -> u64 {
+    server.read_proc_number("io", "syscw:")
 }
 
 /// Waits until the log has preallocated its spare segment, which takes thousands of writes.
 async fn wait_for_spare_segment(data_dir: &Path) {
     let length = |name| data_dir.join("member/raft").join(name).metadata().map(|it| it.len()).ok();
     let segment_bytes = length("0000000000000001.log").expect("the first segment");
-    let preallocated = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(10));
-        while length("spare-1") != Some(segment_bytes) {
-            ticks.tick().await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, preallocated).await.expect("a spare segment");
+    wait_until("a spare segment", async || length("spare-1") == Some(segment_bytes)).await;
 }
 
 #[tokio::test]
 async fn response_and_its_trailers_are_sent_in_one_system_call() {
     const GETS: u64 = 500;
-    let folder = tempfile::tempdir().expect("a folder");
-    let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
+    let (folder, server) = new_member("").await;
     server.put("k", &"v".repeat(1000)).await;
     wait_for_spare_segment(folder.path()).await;
     let mut kv = server.kv().await;
@@ -86,8 +70,7 @@ async fn response_and_its_trailers_are_sent_in_one_system_call() {
 
 #[tokio::test]
 async fn threads_for_large_responses_have_lower_priority_than_client_threads() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
+    let (_folder, server) = new_member("").await;
     let pid = server.child.id().expect("it runs");
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("procfs");
     let stats = threads.map(|thread| {

@@ -1,30 +1,31 @@
 //! Tests `engram ctl` as users and scripts use it: keys, output formats, errors and contexts.
 
-use std::path::Path;
 use std::process::Stdio;
 
-use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
+use futures::StreamExt as _;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-/// Starts a server and returns it with its `--endpoints` flag.
-pub(crate) async fn server(folder: &Path) -> (Process, String) {
+use crate::support::*;
+
+/// Starts the member `default` in a new folder, and returns both with the `--endpoints` flag.
+pub(crate) async fn start_endpoint() -> (tempfile::TempDir, Server, String) {
+    let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let server = Process::server(engram(), &["server"], &folder.join("data"), port).await;
-    (server, format!("--endpoints=127.0.0.1:{port}"))
+    let spec = MemberSpec::new(folder.path(), "default", port, port + 1).into_founder();
+    (folder, spec.start(engram()).await, format!("--endpoints=127.0.0.1:{port}"))
 }
 
 /// Runs `engram ctl`, asserts that it succeeds, and returns its standard output.
 pub(crate) async fn ctl(endpoints: &str, line: &str) -> String {
-    let args: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
-    let (code, out, error) = run(&args).await;
+    let timeouts = if line.contains("-timeout") { String::new() } else { long_timeouts() };
+    let (code, out, error) = run_line(&format!("ctl {endpoints} {timeouts} {line}")).await;
     assert_eq!(code, 0, "{line}: {error}");
     out
 }
 
 #[tokio::test]
 async fn put_and_get_print_their_result_in_every_output_format() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_server, at) = server(folder.path()).await;
+    let (_folder, _server, at) = start_endpoint().await;
     assert_eq!(ctl(&at, "put greeting hello").await, "OK, revision 2\n");
     assert_eq!(ctl(&at, "put greeting hello -o simple").await, "OK\n");
     assert_eq!(ctl(&at, "get greeting -o simple").await, "greeting\nhello\n");
@@ -46,8 +47,7 @@ async fn put_and_get_print_their_result_in_every_output_format() {
 
 #[tokio::test]
 async fn control_bytes_of_data_are_escaped_in_a_table_and_raw_in_a_pipe() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_server, at) = server(folder.path()).await;
+    let (_folder, _server, at) = start_endpoint().await;
     ctl(&at, "put evil \u{1b}[2J\u{202e}x").await;
     let table = ctl(&at, "get evil").await;
     assert!(table.contains("\\x1b[2J\\u{202e}x") && !table.contains('\u{1b}'), "{table:?}");
@@ -56,8 +56,7 @@ async fn control_bytes_of_data_are_escaped_in_a_table_and_raw_in_a_pipe() {
 
 #[tokio::test]
 async fn lease_commands_exit_with_an_error_for_an_expired_lease() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_server, at) = server(folder.path()).await;
+    let (_folder, _server, at) = start_endpoint().await;
     for (verb, expected_out) in [
         ("timetolive", "lease 000000000000007f already expired\n"),
         ("keep-alive", "lease 000000000000007f expired or revoked.\n"),
@@ -71,8 +70,7 @@ async fn lease_commands_exit_with_an_error_for_an_expired_lease() {
 
 #[tokio::test]
 async fn a_transaction_and_a_value_are_read_from_standard_input() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_server, at) = server(folder.path()).await;
+    let (_folder, _server, at) = start_endpoint().await;
     let typed = async |args: &[&str], text: &str| {
         let mut child = command(engram(), args).stdin(Stdio::piped()).spawn().expect("it starts");
         let mut input = child.stdin.take().expect("piped");
@@ -93,11 +91,14 @@ async fn a_transaction_and_a_value_are_read_from_standard_input() {
 
 #[tokio::test]
 async fn ls_lists_key_path_segments_with_their_key_counts() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (server, at) = server(folder.path()).await;
-    for number in 0..1200 {
-        server.put(&format!("/app/many/{number:04}"), "x").await;
-    }
+    let (_folder, server, at) = start_endpoint().await;
+    let kv = server.kv().await;
+    let puts = futures::stream::iter(0..1200).for_each_concurrent(64, async |number| {
+        let key = format!("/app/many/{number:04}").into();
+        let put = proto::etcdserverpb::PutRequest { key, value: "x".into(), ..Default::default() };
+        kv.clone().put(put).await.expect("accepted");
+    });
+    puts.await;
     for key in ["/app/one", "/other/a/b", "plain"] {
         server.put(key, "x").await;
     }
@@ -117,8 +118,7 @@ async fn ls_lists_key_path_segments_with_their_key_counts() {
 
 #[tokio::test]
 async fn watch_prints_changes_and_fails_if_its_start_revision_is_compacted() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (server, at) = server(folder.path()).await;
+    let (_folder, server, at) = start_endpoint().await;
     server.put("k", "1").await;
     server.put("k", "2").await;
     let args = ["ctl", &at, "watch", "k", "--rev", "2", "--prev-kv"];
@@ -126,7 +126,7 @@ async fn watch_prints_changes_and_fails_if_its_start_revision_is_compacted() {
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
     let mut seen = Vec::new();
     for _ in 0..2 {
-        let line = tokio::time::timeout(TIMEOUT, lines.next_line()).await.expect("in time");
+        let line = in_time("a response", lines.next_line()).await;
         seen.push(line.expect("text").expect("a line"));
     }
     assert_eq!(seen, ["PUT            2  k = 1", "PUT            3  k = 2  (was 1)"]);
@@ -139,8 +139,7 @@ async fn watch_prints_changes_and_fails_if_its_start_revision_is_compacted() {
 
 #[tokio::test]
 async fn lock_runs_its_command_and_returns_the_commands_exit_code() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_server, at) = server(folder.path()).await;
+    let (_folder, _server, at) = start_endpoint().await;
     let args =
         ["ctl", &at, "lock", "name", "/bin/sh", "-c", "echo $ETCD_LOCK_KEY $ETCD_LOCK_REV; exit 7"];
     let (code, out, error) = run(&args).await;
@@ -195,8 +194,7 @@ async fn password_never_appears_in_errors_or_help_output() {
 
 #[tokio::test]
 async fn context_provides_the_endpoints_unless_a_flag_overrides_them() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (server, at) = server(folder.path()).await;
+    let (folder, server, at) = start_endpoint().await;
     server.put("k", "v").await;
     let file = folder.path().join("config/contexts.json");
     let with = async |line: &str| {
@@ -227,8 +225,7 @@ async fn context_provides_the_endpoints_unless_a_flag_overrides_them() {
 
 #[tokio::test]
 async fn a_wrong_port_or_scheme_is_explained() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (server, _) = server(folder.path()).await;
+    let (_folder, server, _) = start_endpoint().await;
     let rows =
         [("http", server.port + 1, "this is a peer port"), ("https", server.port, "not use TLS")];
     for (scheme, port, wanted) in rows {

@@ -1,18 +1,16 @@
 //! Tests the operator commands of `engram ctl` (`top`, `doctor` and `member replace`) while some
 //! members are down.
 
-use std::time::Instant;
-
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::ctl::server;
+use crate::ctl::start_endpoint;
 use crate::members::join;
 use crate::quorum::quorum;
-use crate::support::{Process, TIMEOUT, command, engram, run};
+use crate::support::*;
 
 /// Starts a cluster of three members, and returns them with the flag that lists all their
 /// endpoints.
-pub(crate) async fn three(folder: &std::path::Path) -> (Vec<Process>, String) {
+pub(crate) async fn three(folder: &std::path::Path) -> (Vec<Server>, String) {
     let members = quorum(folder, 3).await;
     let urls: Vec<_> = members.iter().map(|member| format!("127.0.0.1:{}", member.port)).collect();
     (members, format!("--endpoints={}", urls.join(",")))
@@ -20,15 +18,12 @@ pub(crate) async fn three(folder: &std::path::Path) -> (Vec<Process>, String) {
 
 /// Repeats a `ctl` command until its output satisfies `wanted`, because elections take time.
 pub(crate) async fn until(endpoints: &str, line: &str, wanted: impl Fn(&str) -> bool) -> String {
-    let args: Vec<&str> = ["ctl", endpoints].into_iter().chain(line.split(' ')).collect();
-    let began = Instant::now();
-    loop {
-        let (_, out, error) = run(&args).await;
-        if wanted(&out) {
-            return out;
-        }
-        assert!(began.elapsed() < TIMEOUT, "{line}: {out}{error}");
-    }
+    retry(line, async || {
+        let (_, out, error) = run_line(&format!("ctl {endpoints} {line}")).await;
+        anyhow::ensure!(wanted(&out), "{out}{error}");
+        Ok(out)
+    })
+    .await
 }
 
 #[tokio::test]
@@ -86,7 +81,8 @@ async fn member_replace_rejects_a_running_member_and_replaces_a_dead_one_in_plac
     assert!(code != 0 && error.contains("still running"), "{error}");
 
     members[2].kill().await;
-    let (began, mut new) = (Instant::now(), None);
+    let mut backoff = Backoff::start();
+    let mut new = None;
     // The command exits while there is no leader, and the next run resumes its work.
     loop {
         let mut replace = command(engram(), &args).spawn().expect("it starts");
@@ -110,15 +106,14 @@ async fn member_replace_rejects_a_running_member_and_replaces_a_dead_one_in_plac
         if new.is_some() && (text.contains("promoted") || text.contains("still running")) {
             break;
         }
-        assert!(began.elapsed() < 2 * TIMEOUT, "{text}");
+        backoff.pause(&text).await;
     }
     until(&at, "doctor", |out| out.contains("3 of 3 voting members are healthy")).await;
 }
 
 #[tokio::test]
 async fn member_replace_rejects_an_unknown_member() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_server, at) = server(folder.path()).await;
+    let (_folder, _server, at) = start_endpoint().await;
     let args = ["ctl", &at, "member", "replace", "nobody", "--name", "n", "--peer-urls"];
     let args: Vec<_> = args.into_iter().chain(["http://127.0.0.1:1"]).collect();
     let (code, _, error) = run(&args).await;

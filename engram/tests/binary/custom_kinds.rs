@@ -2,15 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn namespace_deletion_removes_kinds_absent_from_the_preferred_group_version() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, dev, kubectl) = dev_cluster(&[]).await;
     for (kind, plural, version) in [("Hat", "hats", "v1"), ("Cap", "caps", "v1alpha1")] {
         let version = json!({"name": version, "served": true, "storage": true,
             "schema": {"openAPIV3Schema": {"type": "object"}}});
@@ -36,9 +33,8 @@ async fn namespace_deletion_removes_kinds_absent_from_the_preferred_group_versio
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn floating_point_numbers_of_a_custom_object_keep_their_last_digit() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("").await;
     let schema = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
     let version = json!({"name": "v1", "served": true, "storage": true,
         "schema": {"openAPIV3Schema": schema}});

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use crate::support::{Process, free_ports, run};
 use rustix::process::Signal;
 
-const END_WITHIN: Duration = Duration::from_millis(1500);
+use crate::support::*;
 
 /// Asserts the properties that the startup message of `engram dev` must always have.
 fn assert_ready_text(text: &str, data_dir: &str) {
@@ -19,25 +18,9 @@ fn assert_ready_text(text: &str, data_dir: &str) {
 }
 
 #[tokio::test]
-async fn single_member_prints_the_ready_message_and_stops_promptly() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let data_dir = folder.path().join("data");
-    let (mut dev, text) = Process::dev(&data_dir, free_ports(), &[]).await;
-    assert_ready_text(&text, &data_dir.display().to_string());
-    dev.put("greeting", "hello").await;
-    assert_eq!(dev.get("greeting").await.as_deref(), Some("hello"));
-    let (status, took) = dev.stop(Signal::INT).await;
-    assert!(status.success(), "{status}");
-    assert!(took < END_WITHIN, "{took:?}");
-    let log = std::fs::read_to_string(data_dir.join("n1.log")).expect("a log file");
-    assert!(log.lines().all(|line| line.starts_with('{')), "JSON lines:\n{log}");
-    assert!(log.contains("ready to serve client requests"), "{log}");
-}
-
-#[tokio::test]
 async fn example_command_in_the_ready_message_works() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (dev, text) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let (dev, text) = start_dev(folder.path(), free_ports(), &[]).await;
     dev.put("greeting", "hello").await;
     let line = text.lines().last().expect("a line").trim();
     let args: Vec<&str> = line.split(' ').skip(1).collect();
@@ -49,7 +32,7 @@ async fn example_command_in_the_ready_message_works() {
 #[tokio::test]
 async fn three_members_run_as_child_processes_and_stop_with_their_parent() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (mut dev, text) = Process::dev(folder.path(), free_ports(), &["--nodes", "3"]).await;
+    let (mut dev, text) = start_dev(folder.path(), free_ports(), &["--nodes", "3"]).await;
     assert_ready_text(&text, &folder.path().display().to_string());
     dev.put("a", "1").await;
     let first = dev.port;
@@ -66,23 +49,17 @@ async fn three_members_run_as_child_processes_and_stop_with_their_parent() {
 
 #[tokio::test]
 async fn child_members_exit_when_their_parent_is_killed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (mut dev, _) = Process::dev(folder.path(), free_ports(), &["--nodes", "3"]).await;
+    let (_folder, mut dev, _) = dev_cluster(&["--nodes", "3"]).await;
     dev.kill().await;
-    let mut pause = tokio::time::interval(Duration::from_millis(20));
-    let all_closed = async {
-        while std::net::TcpStream::connect(("127.0.0.1", dev.port)).is_ok() {
-            pause.tick().await;
-        }
-    };
-    tokio::time::timeout(crate::support::TIMEOUT, all_closed).await.expect("the member ends");
+    let is_closed = async || std::net::TcpStream::connect(("127.0.0.1", dev.port)).is_err();
+    wait_until("the member ends", is_closed).await;
 }
 
 #[tokio::test]
 async fn ephemeral_data_directory_is_removed_on_exit() {
     let folder = tempfile::tempdir().expect("a folder");
     let data_dir = folder.path().join("data");
-    let (mut dev, text) = Process::dev(&data_dir, free_ports(), &["--ephemeral"]).await;
+    let (mut dev, text) = start_dev(&data_dir, free_ports(), &["--ephemeral"]).await;
     assert!(text.contains("removed on exit"), "{text}");
     let (status, _) = dev.stop(Signal::INT).await;
     assert!(status.success(), "{status}");
@@ -91,8 +68,7 @@ async fn ephemeral_data_directory_is_removed_on_exit() {
 
 #[tokio::test]
 async fn port_or_data_directory_in_use_is_reported_in_the_error() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
+    let (folder, dev, _) = dev_cluster(&["--no-kubernetes"]).await;
     let (port, other) = (dev.port.to_string(), free_ports().to_string());
     let elsewhere = folder.path().join("elsewhere").display().to_string();
     let (code, _, error) = run(&["dev", "--client-port", &port, "--data-dir", &elsewhere]).await;
@@ -112,18 +88,39 @@ async fn port_or_data_directory_in_use_is_reported_in_the_error() {
 async fn the_limit_on_open_files_is_raised_to_the_hard_limit() {
     for nodes in ["1", "3"] {
         let folder = tempfile::tempdir().expect("a folder");
-        let (engram, port) = (crate::support::engram().display().to_string(), free_ports());
+        let (engram, port) = (engram().display().to_string(), free_ports());
         let line =
             format!("dev --no-kubernetes --data-dir data --client-port {port} --nodes {nodes}");
         let script = format!("ulimit -Sn 256 && exec \"$0\" {line} >&2");
-        let mut shell = crate::support::command("/bin/sh".as_ref(), &["-c", &script, &engram]);
+        let mut shell = command("/bin/sh".as_ref(), &["-c", &script, &engram]);
         let child = shell.current_dir(folder.path()).spawn().expect("it starts");
-        let mut dev = Process::once_logged(child, port, "  engram ctl").await;
-        let path = format!("/proc/{}/limits", dev.child.id().expect("it runs"));
-        let limits = std::fs::read_to_string(path).expect("the limits");
+        let mut dev = Server::once_logged(child, port, "  engram ctl").await;
+        let limits = dev.read_proc("limits");
         let line = limits.lines().find_map(|line| line.strip_prefix("Max open files"));
         let values: Vec<&str> = line.expect("a limit").split_whitespace().collect();
         assert_eq!(values[0], values[1], "{nodes} nodes");
         dev.stop(Signal::INT).await;
+    }
+}
+
+mod alone {
+    use super::*;
+
+    const END_WITHIN: Duration = Duration::from_millis(1500);
+
+    #[tokio::test]
+    async fn single_member_prints_the_ready_message_and_stops_promptly() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let data_dir = folder.path().join("data");
+        let (mut dev, text) = start_dev(&data_dir, free_ports(), &[]).await;
+        assert_ready_text(&text, &data_dir.display().to_string());
+        dev.put("greeting", "hello").await;
+        assert_eq!(dev.get("greeting").await.as_deref(), Some("hello"));
+        let (status, took) = dev.stop(Signal::INT).await;
+        assert!(status.success(), "{status}");
+        assert!(took < END_WITHIN, "{took:?}");
+        let log = std::fs::read_to_string(data_dir.join("n1.log")).expect("a log file");
+        assert!(log.lines().all(|line| line.starts_with('{')), "JSON lines:\n{log}");
+        assert!(log.contains("ready to serve client requests"), "{log}");
     }
 }

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use rustix::process::Signal;
 
-use crate::support::{Process, TIMEOUT, free_ports, run};
+use crate::support::*;
 
 /// Returns every file and folder under `path` with its modification time.
 fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
@@ -15,8 +15,8 @@ fn changes(path: &Path) -> BTreeMap<PathBuf, SystemTime> {
     children.flat_map(|child| changes(&child.path())).chain([(path.into(), changed)]).collect()
 }
 
-async fn start(folder: &Path, port: u16, nodes: &str) -> Process {
-    Process::dev(folder, port, &["--no-kubernetes", "--nodes", nodes]).await.0
+async fn start(folder: &Path, port: u16, nodes: &str) -> Server {
+    start_dev(folder, port, &["--no-kubernetes", "--nodes", nodes]).await.0
 }
 
 async fn first_start(folder: &Path, port: u16, nodes: &str) {
@@ -28,8 +28,7 @@ async fn first_start(folder: &Path, port: u16, nodes: &str) {
 async fn assert_fails(folder: &Path, port: u16, flags: &str, message: &str) {
     let folder = folder.display();
     let line = format!("dev --no-kubernetes --data-dir {folder} --client-port {port} {flags}");
-    let args: Vec<&str> = line.split(' ').collect();
-    let (code, _, error) = tokio::time::timeout(TIMEOUT, run(&args)).await.expect("it exits");
+    let (code, _, error) = run_line(&line).await;
     assert!(code == 1 && error.contains(message), "{line}: {error}");
 }
 

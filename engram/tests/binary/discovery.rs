@@ -1,46 +1,22 @@
 //! Tests initial members that discover each other through another store, which is either Engram or
 //! etcd.
 
-use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
-use crate::tls::{etcdctl, flags, started};
+use crate::support::*;
+use crate::tls::etcdctl;
 
-/// Returns the command-line arguments of a member that uses discovery.
-fn member_args(
-    first: Option<&str>,
-    folder: &Path,
-    name: &str,
-    port: u16,
-    more: &str,
-) -> Vec<String> {
-    let (client, peer) =
-        (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
-    let line = format!(
-        "--name {name} --data-dir {} --listen-client-urls {client} --advertise-client-urls \
-         {client} --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --log-outputs \
-         stderr,{} {more}",
-        folder.join(name).display(),
-        log_of(folder, name).display(),
-    );
-    first.into_iter().chain(line.split_whitespace()).map(str::to_owned).collect()
-}
-
-fn log_of(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{name}.log"))
+/// Describes a member that uses discovery.
+fn describe(folder: &Path, name: &str, port: u16, more: &str) -> MemberSpec {
+    MemberSpec::new(folder, name, port, port + 1).with_log().with(more)
 }
 
 /// Starts a discovery store, and registers the cluster size for each token.
-async fn store(peers: &Path, program: &Path, folder: &Path, sizes: &[(&str, &str)]) -> Process {
+async fn store(peers: &Path, program: &Path, folder: &Path, sizes: &[(&str, &str)]) -> Server {
     let port = free_ports();
-    let mut args = flags(&folder.join("registry"), "http", port, "");
-    if program == engram() {
-        args.insert(0, "server".to_owned());
-    }
-    let process = started(program, args, port).await;
+    let process = MemberSpec::single(&folder.join("registry"), port).start(program).await;
     for (token, size) in sizes {
         let line = format!(
             "--endpoints http://127.0.0.1:{port} put /_etcd/registry/{token}/_config/size {size}"
@@ -50,16 +26,8 @@ async fn store(peers: &Path, program: &Path, folder: &Path, sizes: &[(&str, &str
     process
 }
 
-fn discovery_flags(store: &Process, token: &str) -> String {
+fn discovery_flags(store: &Server, token: &str) -> String {
     format!("--discovery-endpoints 127.0.0.1:{} --discovery-token {token}", store.port)
-}
-
-/// Runs a member that is expected to fail at startup, and returns its exit code and standard error.
-async fn run_until_failure(program: &Path, args: &[String]) -> (Option<i32>, String) {
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let output = command(program, &args).output();
-    let output = tokio::time::timeout(TIMEOUT, output).await.expect("it ends").expect("it runs");
-    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[tokio::test]
@@ -72,10 +40,8 @@ async fn three_members_discover_each_other_through_etcd_and_a_fourth_is_rejected
     let mut registry = store(&peers, &etcd, folder.path(), &sizes).await;
     let more = discovery_flags(&registry, "three");
     let ports = [free_ports(), free_ports(), free_ports()];
-    let start = |at: usize| {
-        let args = member_args(Some("server"), folder.path(), &format!("n{at}"), ports[at], &more);
-        started(engram(), args, ports[at])
-    };
+    let specs = [0, 1, 2].map(|at| describe(folder.path(), &format!("n{at}"), ports[at], &more));
+    let start = |at: usize| specs[at].start(engram());
     let (a, b, c) = tokio::join!(start(0), start(1), start(2));
     a.put("k", "1").await;
     assert_eq!(c.get("k").await.as_deref(), Some("1"));
@@ -88,12 +54,11 @@ async fn three_members_discover_each_other_through_etcd_and_a_fourth_is_rejected
         ("bad", "discovery: size key is bad"),
         ("none", "discovery: size key not found"),
     ] {
-        for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
-            let (name, more) =
-                (format!("{token}{}", first.is_some()), discovery_flags(&registry, token));
-            let args = member_args(first, folder.path(), &name, free_ports(), &more);
-            let (code, output) = run_until_failure(program, &args).await;
-            assert_eq!(code, Some(1), "{token}: {output}");
+        for (name, program) in [("own", engram()), ("upstream", etcd.as_path())] {
+            let more = discovery_flags(&registry, token);
+            let spec = describe(folder.path(), &format!("{token}-{name}"), free_ports(), &more);
+            let (code, _, output) = run_to_end(&mut spec.command(program)).await;
+            assert_eq!(code, 1, "{token}: {output}");
             assert!(output.contains(wanted), "{program:?} {token}: {output}");
         }
     }
@@ -108,18 +73,9 @@ async fn three_members_discover_each_other_through_etcd_and_a_fourth_is_rejected
 
 /// Waits for the log to report a successful discovery, and returns the discovered members.
 async fn discovered_cluster(log: &Path) -> String {
-    let deadline = Instant::now() + TIMEOUT;
-    let mut pause = tokio::time::interval(Duration::from_millis(20));
-    loop {
-        let text = std::fs::read_to_string(log).unwrap_or_default();
-        let message = "discovery joined cluster successfully";
-        if let Some(line) = text.lines().find(|line| line.contains(message)) {
-            let line: serde_json::Value = serde_json::from_str(line).expect("JSON");
-            return line["cluster"].as_str().expect("a text").to_owned();
-        }
-        assert!(Instant::now() < deadline, "nothing is found in {text}");
-        pause.tick().await;
-    }
+    let line = wait_for_log_line(log, &["discovery joined cluster successfully"]).await;
+    let line: serde_json::Value = serde_json::from_str(&line).expect("JSON");
+    line["cluster"].as_str().expect("a text").to_owned()
 }
 
 #[tokio::test]
@@ -131,31 +87,24 @@ async fn engram_and_etcd_members_discover_the_same_cluster_through_either_store(
         let folder = tempfile::tempdir().expect("a folder");
         let sizes = [("two", "2"), ("one", "1")];
         let registry = store(&peers, registry, folder.path(), &sizes).await;
-        let mut running = Vec::new();
-        for (name, program, first) in
-            [("own", engram(), Some("server")), ("upstream", etcd.as_path(), None)]
-        {
-            let more = discovery_flags(&registry, "two");
-            let args = member_args(first, folder.path(), name, free_ports(), &more);
-            let args: Vec<&str> = args.iter().map(String::as_str).collect();
-            running.push(command(program, &args).spawn().expect("it starts"));
-        }
-        let (own, upstream) = (log_of(folder.path(), "own"), log_of(folder.path(), "upstream"));
-        let (own, upstream) = (discovered_cluster(&own).await, discovered_cluster(&upstream).await);
-        assert_eq!(own, upstream);
+        let more = discovery_flags(&registry, "two");
+        let [own, upstream] =
+            ["own", "upstream"].map(|name| describe(folder.path(), name, free_ports(), &more));
+        let _running = [own.command(engram()), upstream.command(&etcd)]
+            .map(|mut it| it.spawn().expect("it starts"));
+        let own = discovered_cluster(&own.log()).await;
+        assert_eq!(own, discovered_cluster(&upstream.log()).await);
         assert_eq!(own.matches("=http://127.0.0.1:").count(), 2, "{own}");
 
         // Both programs use the same registry keys, so Engram recognizes a registration that etcd
         // wrote as its own.
         let port = free_ports();
         let more = discovery_flags(&registry, "one");
-        let of_etcd = member_args(None, folder.path(), "same", port, &more);
-        let mut alone = started(&etcd, of_etcd, port).await;
+        let mut alone = describe(folder.path(), "same", port, &more).start(&etcd).await;
         alone.put("k", "1").await;
         alone.stop(Signal::TERM).await;
         let folder = tempfile::tempdir().expect("a folder");
-        let of_engram = member_args(Some("server"), folder.path(), "same", port, &more);
-        let again = started(engram(), of_engram, port).await;
+        let again = describe(folder.path(), "same", port, &more).start(engram()).await;
         again.put("k", "2").await;
     }
 }
@@ -175,6 +124,5 @@ async fn discovery_tries_the_next_endpoint_if_a_login_gets_no_response() {
         registry.port
     );
     let port = free_ports();
-    let args = member_args(Some("server"), folder.path(), "n", port, &more);
-    started(engram(), args, port).await.put("k", "1").await;
+    describe(folder.path(), "n", port, &more).start(engram()).await.put("k", "1").await;
 }

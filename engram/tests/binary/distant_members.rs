@@ -1,6 +1,7 @@
 //! Tests member processes that are far apart, dead, behind a slow link, or rolled back to old data.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
@@ -12,8 +13,7 @@ use tempfile::TempDir;
 use tonic::transport::Channel;
 
 use crate::quorum::leader;
-use crate::slow_link::{LinkSpeed, MemberProxy};
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
+use crate::support::*;
 
 const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
@@ -22,72 +22,36 @@ const fn ms(milliseconds: u64) -> Duration {
 /// Three members, each of which the others reach through its own proxied link.
 struct Distant {
     folder: TempDir,
-    ports: Vec<u16>,
-    lines: Vec<MemberProxy>,
-    flags: Vec<String>,
+    specs: Vec<MemberSpec>,
+    lines: Vec<Arc<Link>>,
 }
 
 impl Distant {
     async fn new(speed: LinkSpeed, flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let ports: Vec<u16> = (0..3).map(|_| free_ports()).collect();
+        let mut specs = MemberSpec::cluster(folder.path(), &[(); 3].map(|()| free_ports()));
         let mut lines = Vec::new();
-        for port in &ports {
-            lines.push(MemberProxy::open(port + 1, speed).await);
+        for spec in &mut specs {
+            let link = Link::open(spec.port + 1).await;
+            link.set_speed(speed);
+            spec.peer_url = loopback_url(link.port);
+            lines.push(link);
         }
-        let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
-        Self { folder, ports, lines, flags }
+        let specs = form_cluster(specs.into_iter().map(|it| it.with_log().with(&flags.join(" "))));
+        Self { folder, specs, lines }
     }
 
-    fn data_dir(&self, at: usize) -> PathBuf {
-        self.folder.path().join(format!("n{at}"))
-    }
-
-    fn server_args(&self, at: usize) -> Vec<String> {
-        let peer_url = |at: usize| format!("http://127.0.0.1:{}", self.lines[at].port);
-        let cluster: Vec<_> = (0..3).map(|at| format!("n{at}={}", peer_url(at))).collect();
-        let (port, data_dir) = (self.ports[at], self.data_dir(at).display().to_string());
-        let mut args = vec![
-            "server".to_owned(),
-            format!("--name=n{at}"),
-            format!("--data-dir={data_dir}"),
-            format!("--log-outputs=stderr,{data_dir}.log"),
-            format!("--listen-client-urls=http://127.0.0.1:{port}"),
-            format!("--advertise-client-urls=http://127.0.0.1:{port}"),
-            format!("--listen-peer-urls=http://127.0.0.1:{}", port + 1),
-            format!("--initial-advertise-peer-urls={}", peer_url(at)),
-            format!("--initial-cluster={}", cluster.join(",")),
-        ];
-        args.extend_from_slice(&self.flags);
-        args
-    }
-
-    async fn start(&self, at: usize) -> Process {
-        let args = self.server_args(at);
-        let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        Process::ready(engram(), &args, self.ports[at]).await
-    }
-
-    async fn start_all(&self) -> Vec<Process> {
-        futures::future::join_all((0..3).map(|at| self.start(at))).await
+    async fn start(&self, at: usize) -> Server {
+        self.specs[at].start(engram()).await
     }
 
     /// Returns a member's log, across all its restarts.
     fn log(&self, at: usize) -> String {
-        std::fs::read_to_string(format!("{}.log", self.data_dir(at).display())).expect("a log")
+        std::fs::read_to_string(self.specs[at].log()).expect("a log")
     }
 
     fn count(&self, at: usize, text: &str) -> usize {
         self.log(at).lines().filter(|line| line.contains(text)).count()
-    }
-}
-
-async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let began = Instant::now();
-    let mut pause = tokio::time::interval(ms(20));
-    while !condition() {
-        assert!(began.elapsed() < TIMEOUT, "not within {TIMEOUT:?}: {what}");
-        pause.tick().await;
     }
 }
 
@@ -105,18 +69,18 @@ async fn reports(clients: &mut [MaintenanceClient<Channel>]) -> Vec<(u64, u64)> 
 /// writes.
 async fn keep_one_leader(speed: LinkSpeed, flags: &[&str]) {
     let distant = Distant::new(speed, flags).await;
-    let members = distant.start_all().await;
+    let members = start_members(&distant.specs).await;
     let mut clients = Vec::new();
     for member in &members {
-        clients.push(MaintenanceClient::new(member.channel().await));
+        clients.push(member.maintenance().await);
     }
-    let began = Instant::now();
+    let mut backoff = Backoff::start();
     let first = loop {
         let reports = reports(&mut clients).await;
         if reports[0].0 != 0 && reports.iter().all(|report| *report == reports[0]) {
             break reports;
         }
-        assert!(began.elapsed() < TIMEOUT, "no agreement: {reports:?}");
+        backoff.pause(&format!("no agreement: {reports:?}")).await;
     };
     let mut pause = tokio::time::interval(ms(50));
     for _ in 0..80 {
@@ -129,45 +93,8 @@ async fn keep_one_leader(speed: LinkSpeed, flags: &[&str]) {
     }
 }
 
-#[tokio::test]
-async fn members_60_ms_apart_keep_one_leader_with_the_default_timers() {
-    keep_one_leader(LinkSpeed { delay: ms(60), ..LinkSpeed::LOCAL }, &[]).await;
-}
-
-#[tokio::test]
-async fn members_keep_one_leader_with_timers_tuned_for_a_jittery_round_trip() {
-    let speed = LinkSpeed { delay: ms(55), jitter: ms(40), ..LinkSpeed::LOCAL };
-    keep_one_leader(speed, &["--heartbeat-interval=150", "--election-timeout=1500"]).await;
-}
-
-#[tokio::test]
-async fn all_leases_of_a_client_are_renewed_within_a_few_round_trips() {
-    const LEASES: i64 = 50;
-    let speed = LinkSpeed { delay: ms(60), ..LinkSpeed::LOCAL };
-    let distant = Distant::new(speed, &[]).await;
-    let members = distant.start_all().await;
-    for member in &members {
-        let mut client = member.lease().await;
-        let grants = (0..LEASES).map(|_| {
-            let mut client = client.clone();
-            async move { client.lease_grant(pb::LeaseGrantRequest { ttl: 60, id: 0 }).await }
-        });
-        let ids = futures::future::join_all(grants).await.into_iter();
-        let ids: Vec<i64> = ids.map(|grant| grant.expect("granted").into_inner().id).collect();
-        let requests = ids.clone().into_iter().map(|id| pb::LeaseKeepAliveRequest { id });
-        let began = Instant::now();
-        let responses = client.lease_keep_alive(futures::stream::iter(requests)).await;
-        let responses: Vec<_> = responses.expect("taken").into_inner().collect().await;
-        let took = began.elapsed();
-        let renewed = responses.into_iter().map(|response| response.expect("renewed"));
-        assert!(renewed.map(|response| response.id).eq(ids), "in the order of the requests");
-        // Sequential renewals would take at least six seconds.
-        assert!(took < ms(2000), "{took:?}");
-    }
-}
-
 /// Puts a value of random, incompressible bytes.
-async fn put_noise(member: &Process, key: &str, bytes: usize) {
+async fn put_noise(member: &Server, key: &str, bytes: usize) {
     let mut value = vec![0; bytes];
     rand::rng().fill_bytes(&mut value);
     let key = key.to_owned().into();
@@ -179,7 +106,7 @@ async fn put_noise(member: &Process, key: &str, bytes: usize) {
 async fn dead_member_triggers_no_snapshot_and_recovers_over_a_slow_flaky_link() {
     const LARGE: u64 = 500_000;
     let distant = Distant::new(LinkSpeed::LOCAL, &["--snapshot-count=2"]).await;
-    let mut members = distant.start_all().await;
+    let mut members = start_members(&distant.specs).await;
     members[2].kill().await;
     for number in 0..6 {
         put_noise(&members[0], &format!("large{number}"), LARGE as usize).await;
@@ -214,7 +141,7 @@ async fn dead_member_triggers_no_snapshot_and_recovers_over_a_slow_flaky_link() 
     let before = distant.lines[2].delivered_bytes();
     let brought = || distant.lines[2].delivered_bytes() - before;
     let breaks = async {
-        eventually("half of the snapshot", || brought() > 4 * LARGE).await;
+        wait_until("half of the snapshot", async || brought() > 4 * LARGE).await;
         distant.lines[2].cut();
     };
     let (late, ()) = tokio::join!(distant.start(2), breaks);
@@ -224,28 +151,17 @@ async fn dead_member_triggers_no_snapshot_and_recovers_over_a_slow_flaky_link() 
     assert_eq!(distant.count(leads, "saved snapshot to disk"), 1, "the second attempt resumed");
 }
 
-fn copy_folder(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a folder");
-    for entry in std::fs::read_dir(from).expect("it is there") {
-        let entry = entry.expect("an entry");
-        let target = to.join(entry.file_name());
-        if entry.file_type().expect("a type").is_dir() {
-            copy_folder(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).expect("copied");
-        }
-    }
-}
-
 #[tokio::test]
 async fn rolled_back_data_directory_is_reported_with_advice_by_member_and_leader() {
     let distant = Distant::new(LinkSpeed::LOCAL, &[]).await;
-    let mut members = distant.start_all().await;
+    let mut members = start_members(&distant.specs).await;
     let leads = leader(&members).await;
     let set_back = (leads + 1) % 3;
     assert!(members[set_back].stop(Signal::TERM).await.0.success());
-    let (data_dir, old) = (distant.data_dir(set_back), distant.folder.path().join("yesterday"));
-    copy_folder(&data_dir, &old);
+    let data_dir = distant.specs[set_back].data_dir.clone();
+    let old = distant.folder.path().join("yesterday");
+    let mut copy = command(Path::new("cp"), &["-a"]);
+    assert_eq!(run_combined(copy.args([&data_dir, &old])).await, (0, String::new()));
     members[set_back] = distant.start(set_back).await;
     // With the third member stopped, a write commits only if this member acknowledges it.
     let third = 3 - leads - set_back;
@@ -256,15 +172,52 @@ async fn rolled_back_data_directory_is_reported_with_advice_by_member_and_leader
     std::fs::remove_dir_all(&data_dir).expect("removed");
     std::fs::rename(&old, &data_dir).expect("put back");
 
-    let args = distant.server_args(set_back);
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let ended = tokio::time::timeout(TIMEOUT, command(engram(), &args).output()).await;
-    let ended = ended.expect("it ends by itself").expect("it runs");
-    assert!(!ended.status.success(), "{}", ended.status);
-    let stderr = String::from_utf8_lossy(&ended.stderr);
+    let (code, _, stderr) = run_to_end(&mut distant.specs[set_back].command(engram())).await;
+    assert_ne!(code, 0);
     for text in ["rolled back to an older state", "Remove the member from the cluster"] {
         assert!(stderr.contains(text), "no {text:?} in:\n{stderr}");
-        eventually("the leader logs it", || distant.log(leads).contains(text)).await;
+        wait_until("the leader logs it", async || distant.log(leads).contains(text)).await;
     }
     members[leads].put("key", "tomorrow").await;
+}
+
+mod alone {
+    use super::*;
+
+    #[tokio::test]
+    async fn members_60_ms_apart_keep_one_leader_with_the_default_timers() {
+        keep_one_leader(LinkSpeed { delay: ms(60), ..LinkSpeed::LOCAL }, &[]).await;
+    }
+
+    #[tokio::test]
+    async fn members_keep_one_leader_with_timers_tuned_for_a_jittery_round_trip() {
+        let speed = LinkSpeed { delay: ms(55), jitter: ms(40), ..LinkSpeed::LOCAL };
+        keep_one_leader(speed, &["--heartbeat-interval=150", "--election-timeout=1500"]).await;
+    }
+
+    #[tokio::test]
+    async fn all_leases_of_a_client_are_renewed_within_a_few_round_trips() {
+        const LEASES: i64 = 50;
+        let speed = LinkSpeed { delay: ms(60), ..LinkSpeed::LOCAL };
+        let distant = Distant::new(speed, &[]).await;
+        let members = start_members(&distant.specs).await;
+        for member in &members {
+            let mut client = member.lease().await;
+            let grants = (0..LEASES).map(|_| {
+                let mut client = client.clone();
+                async move { client.lease_grant(pb::LeaseGrantRequest { ttl: 60, id: 0 }).await }
+            });
+            let ids = futures::future::join_all(grants).await.into_iter();
+            let ids: Vec<i64> = ids.map(|grant| grant.expect("granted").into_inner().id).collect();
+            let requests = ids.clone().into_iter().map(|id| pb::LeaseKeepAliveRequest { id });
+            let began = Instant::now();
+            let responses = client.lease_keep_alive(futures::stream::iter(requests)).await;
+            let responses: Vec<_> = responses.expect("taken").into_inner().collect().await;
+            let took = began.elapsed();
+            let renewed = responses.into_iter().map(|response| response.expect("renewed"));
+            assert!(renewed.map(|response| response.id).eq(ids), "in the order of the requests");
+            // Sequential renewals would take at least six seconds.
+            assert!(took < ms(2000), "{took:?}");
+        }
+    }
 }

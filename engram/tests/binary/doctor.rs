@@ -5,14 +5,11 @@ use std::os::unix::fs::FileExt as _;
 
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
-use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use crate::certificates::{Ca, CertificateSpec};
-use crate::ctl::server;
+use crate::ctl::start_endpoint;
 use crate::ctl_members::{three, until};
 use crate::health::{largest_table, put_random};
-use crate::support::{free_ports, run};
-use crate::tls::{engram_server, flags};
+use crate::support::*;
 
 /// Runs `doctor` until, for each wanted pair, a line starts with the first text and contains the
 /// second. Returns the whole output.
@@ -58,13 +55,13 @@ async fn without_a_quorum_doctor_names_the_survivor_and_put_reports_no_leader() 
     members[1].kill().await;
     let advice = ("bad\tquorum", "restart n2 once with --force-new-cluster");
     until_reported(&at, &[advice, ("bad\tleader", "none")]).await;
-    let began = std::time::Instant::now();
+    let mut backoff = Backoff::start();
     loop {
         let (_, _, error) = run(&["ctl", &at, "--command-timeout=1s", "put", "k", "v"]).await;
         if error.contains("no leader") && error.contains("E-CTL-014") {
             break;
         }
-        assert!(began.elapsed() < crate::support::TIMEOUT, "{error}");
+        backoff.pause(&error).await;
     }
 }
 
@@ -87,31 +84,25 @@ async fn doctor_does_not_blame_certificates_because_of_a_word_in_the_endpoint() 
 async fn a_peer_certificate_that_expires_soon_is_reported() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let files = Ca::new(folder.path(), "ca").sign("peer", &CertificateSpec::local("n", 1));
-    let (client, peer) =
-        (format!("http://127.0.0.1:{port}"), format!("https://127.0.0.1:{}", port + 1));
-    let line = format!(
-        "--name n --data-dir {} --listen-client-urls {client} --advertise-client-urls {client} \
-         --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster n={peer} \
-         --peer-cert-file {} --peer-key-file {}",
-        folder.path().join("data").display(),
-        files.cert.display(),
-        files.key.display()
-    );
-    let _member = engram_server(line.split(' ').map(str::to_owned).collect(), port).await;
+    let spec = MemberSpec::single(&folder.path().join("data"), port)
+        .with_peer_url(&format!("https://127.0.0.1:{}", port + 1))
+        .with(&format!("--peer-cert-file {}", files.cert.display()))
+        .with(&format!("--peer-key-file {}", files.key.display()));
+    let _member = spec.into_founder().start(engram()).await;
     let expires = |out: &str| out.contains("the peer certificate of n expires in ");
-    until(&format!("--endpoints={client}"), "doctor --certificate-days=40", expires).await;
+    until(&format!("--endpoints=http://127.0.0.1:{port}"), "doctor --certificate-days=40", expires)
+        .await;
 }
 
 #[tokio::test]
 async fn an_alarm_is_reported_with_the_name_of_its_member() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, at) = server(folder.path()).await;
+    let (_folder, member, at) = start_endpoint().await;
     let request = pb::AlarmRequest {
         action: pb::alarm_request::AlarmAction::Activate.into(),
         member_id: member.ids().await.1,
         alarm: pb::AlarmType::Nospace.into(),
     };
-    MaintenanceClient::new(member.channel().await).alarm(request).await.expect("raised");
+    member.maintenance().await.alarm(request).await.expect("raised");
     until_reported(&at, &[("bad\talarms\tNOSPACE", "(default)")]).await;
     until(&at, "alarm list", |out| out.contains("NOSPACE  default")).await;
 }
@@ -120,10 +111,7 @@ async fn an_alarm_is_reported_with_the_name_of_its_member() {
 async fn a_member_behind_a_port_mapping_is_examined_at_the_given_endpoint() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let advertised = format!("--advertise-client-urls http://127.0.0.1:{}", free_ports());
-    let mut args = flags(&folder.path().join("data"), "http", port, "");
-    let at = args.iter().position(|word| word == "--advertise-client-urls").expect("the flag");
-    args.splice(at..at + 2, advertised.split(' ').map(str::to_owned));
-    let _member = engram_server(args, port).await;
+    let _member = start_member(folder.path(), port, &advertised).await;
     let wanted = [("ok\tmembers", "not at its client URL"), ("ok\tquorum", ""), ("ok\treads", "")];
     until_reported(&format!("--endpoints=127.0.0.1:{port}"), &wanted).await;
 }
@@ -132,7 +120,7 @@ async fn a_member_behind_a_port_mapping_is_examined_at_the_given_endpoint() {
 async fn a_damaged_member_is_unhealthy_and_reads_go_to_another_endpoint() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
     let (data_dir, at) = (folder.path().join("damaged"), format!("--endpoints=127.0.0.1:{port}"));
-    let start = || engram_server(flags(&data_dir, "http", port, ""), port);
+    let start = || start_member(&data_dir, port, "");
     let defragment = || until(&at, "defrag", |out| out.contains("Finished"));
     let mut member = start().await;
     for number in 0..10 {
@@ -147,15 +135,12 @@ async fn a_damaged_member_is_unhealthy_and_reads_go_to_another_endpoint() {
     table.write_all_at(b"damaged by the disk", 450_000).expect("written");
 
     let read = "get key --prefix --print-value-only";
-    let began = std::time::Instant::now();
-    let args: Vec<_> = ["ctl", &at].into_iter().chain(read.split(' ')).collect();
-    while !run(&args).await.2.contains("damaged storage") {
-        assert!(began.elapsed() < crate::support::TIMEOUT, "no read meets the damage");
-    }
+    let line = format!("ctl {at} {read}");
+    wait_until("the damage", async || run_line(&line).await.2.contains("damaged storage")).await;
     until(&at, "endpoint health", |out| out.contains("storage: damaged")).await;
     until_reported(&at, &[("bad\tstorage", "keep n running")]).await;
 
-    let (other, _) = server(folder.path()).await;
+    let (_folder, other) = new_member("").await;
     other.put("key", "intact").await;
     let both = format!("{at},127.0.0.1:{}", other.port);
     until(&both, read, |out| out == "intact\n").await;

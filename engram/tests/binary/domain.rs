@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tokio::net::UdpSocket;
 use tokio::process::Command;
 
-use crate::support::{Process, command, engram, free_ports};
+use crate::support::*;
 
 const DOMAIN: &str = "cluster.test";
 
@@ -48,9 +48,8 @@ impl NameServer {
     }
 
     async fn run_engram(&self, line: &str) -> (bool, String) {
-        let output = self.command(engram(), line).output().await.expect("it runs");
-        let text = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8_lossy(&text).into_owned())
+        let (code, text) = run_combined(&mut self.command(engram(), line)).await;
+        (code == 0, text)
     }
 }
 
@@ -95,20 +94,14 @@ async fn members_and_clients_discover_the_cluster_through_dns_srv_records() {
     });
     let names = NameServer::start(folder.path(), records.collect()).await;
     let line = |name: &str, port: u16| {
-        let (client, peer) =
-            (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
-        format!(
-            "server --name {name} --data-dir {} --listen-client-urls {client} \
-             --advertise-client-urls {client} --listen-peer-urls {peer} \
-             --initial-advertise-peer-urls http://localhost:{} --discovery-srv {DOMAIN}",
-            folder.path().join(name).display(),
-            port + 1,
-        )
+        let mut spec = MemberSpec::new(folder.path(), name, port, port + 1);
+        spec.peer_url = format!("http://localhost:{}", port + 1);
+        format!("server {} --discovery-srv {DOMAIN}", spec.flags().join(" "))
     };
     let start = async |name: &str, port: u16| {
         let line = line(name, port) + " --discovery-srv-name one";
         let child = names.command(engram(), &line).spawn().expect("it starts");
-        Process::once_logged(child, port, "ready to serve client requests").await
+        Server::once_logged(child, port, READY).await
     };
     let (a, b, c) = tokio::join!(start("a", ports[0]), start("b", ports[1]), start("c", ports[2]));
     a.put("k", "kept").await;

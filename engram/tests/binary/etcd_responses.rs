@@ -1,59 +1,28 @@
 //! Compares Engram's responses, log lines and metrics with etcd's, for the same flags and the same
 //! history.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
 use serde_json::Value;
-use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
-use crate::config::plain_http;
-use crate::support::{Process, engram, free_ports};
-use crate::tls::{engram_server, flags, started};
+use crate::support::*;
 
-/// A member that logs to a file.
-struct LoggingMember {
-    process: Process,
-    log: PathBuf,
-}
-
-/// Starts Engram and etcd, in this order.
-async fn start_engram_and_etcd(folder: &Path, more: &str) -> [LoggingMember; 2] {
-    let etcd = rig::peers_with(&["etcd"]).join("etcd");
-    [
-        start_with_log_file(engram(), "server", folder.join("engram"), more).await,
-        start_with_log_file(&etcd, "", folder.join("etcd"), more).await,
-    ]
-}
-
-async fn start_with_log_file(
-    program: &Path,
-    first: &str,
-    data_dir: PathBuf,
-    more: &str,
-) -> LoggingMember {
-    let (port, log) = (free_ports(), data_dir.with_extension("log"));
-    let more = format!("--log-outputs stderr,{} {more}", log.display());
-    let first = Some(first.to_owned()).filter(|word| !word.is_empty());
-    let args = first.into_iter().chain(flags(&data_dir, "http", port, &more)).collect();
-    LoggingMember { process: started(program, args, port).await, log }
-}
-
-async fn delete(process: &Process, key: &str) {
+async fn delete(process: &Server, key: &str) {
     let request = pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() };
     process.kv().await.delete_range(request).await.expect("deleted");
 }
 
-async fn compact(process: &Process, revision: i64, physical: bool) {
+async fn compact(process: &Server, revision: i64, physical: bool) {
     let request = pb::CompactionRequest { revision, physical };
     process.kv().await.compact(request).await.expect("compacted");
 }
 
 /// Returns the `HashKV` result at a revision: the hash, the compacted revision and the hashed
 /// revision.
-async fn hash(process: &Process, revision: i64) -> (u32, i64, i64) {
-    let mut client = MaintenanceClient::new(process.channel().await);
+async fn hash(process: &Server, revision: i64) -> (u32, i64, i64) {
+    let mut client = process.maintenance().await;
     let response = client.hash_kv(pb::HashKvRequest { revision }).await;
     let response = response.expect("a response").into_inner();
     (response.hash, response.compact_revision, response.hash_revision)
@@ -62,7 +31,7 @@ async fn hash(process: &Process, revision: i64) -> (u32, i64, i64) {
 /// The revisions to compact at, and whether each compaction is physical.
 const COMPACTIONS: [(i64, bool); 2] = [(6, false), (8, true)];
 
-async fn write_history(process: &Process) {
+async fn write_history(process: &Server) {
     for value in ["1", "2", "3"] {
         process.put("a", value).await;
         process.put("b", value).await;
@@ -73,7 +42,7 @@ async fn write_history(process: &Process) {
 #[tokio::test]
 async fn the_hash_of_a_revision_is_the_same_before_and_after_a_compaction_at_it() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    let process = start_member(folder.path(), port, "").await;
     write_history(&process).await;
     for (revision, physical) in COMPACTIONS {
         let before = hash(&process, revision).await;
@@ -87,9 +56,8 @@ async fn the_hash_of_a_revision_is_the_same_before_and_after_a_compaction_at_it(
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn hashes_of_a_compacted_history_equal_etcds() {
-    let folder = tempfile::tempdir().expect("a folder");
     let mut hashes = Vec::new();
-    for LoggingMember { process, .. } in &start_engram_and_etcd(folder.path(), "").await {
+    for process in &EngramAndEtcd::start("http", "").await.members {
         write_history(process).await;
         let mut all = Vec::new();
         for (revision, physical) in COMPACTIONS {
@@ -120,10 +88,9 @@ fn keys(log: &Path, message: &str) -> Vec<String> {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn startup_deprecation_and_compaction_logs_match_etcd_messages_and_key_order() {
-    let folder = tempfile::tempdir().expect("a folder");
     let more = "--max-snapshots 4 --v2-deprecation write-only";
-    let mut members = start_engram_and_etcd(folder.path(), more).await;
-    for LoggingMember { process, .. } in &mut members {
+    let mut both = EngramAndEtcd::start("http", more).await;
+    for process in &mut both.members {
         for value in ["1", "2", "3"] {
             process.put("a", value).await;
         }
@@ -141,7 +108,7 @@ async fn startup_deprecation_and_compaction_logs_match_etcd_messages_and_key_ord
         "closing etcd server",
         "closed etcd server",
     ] {
-        let all: Vec<_> = members.iter().map(|member| keys(&member.log, message)).collect();
+        let all: Vec<_> = both.logs.iter().map(|log| keys(log, message)).collect();
         assert!(all.iter().all(|keys| *keys == all[0]), "{message}: {all:#?}");
     }
 }
@@ -155,9 +122,8 @@ fn series(page: &str) -> Vec<&str> {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn every_etcd_metric_is_exported_or_documented_as_missing() {
-    let folder = tempfile::tempdir().expect("a folder");
     let mut pages = Vec::new();
-    for LoggingMember { process, .. } in &start_engram_and_etcd(folder.path(), "").await {
+    for process in &EngramAndEtcd::start("http", "").await.members {
         process.put("a", "1").await;
         pages.push(plain_http(process.port, "/metrics").await);
     }

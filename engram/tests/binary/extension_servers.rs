@@ -3,8 +3,7 @@
 
 use controllers::joining::ClusterAdmin;
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 const TREES: &str = "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, \
     metadata: {name: trees.garden.test}, spec: {group: garden.test, scope: Cluster, \
@@ -16,11 +15,12 @@ const TREES: &str = "{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceD
 async fn extension_server_is_proxied_with_the_users_identity_and_may_go_down() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let (_dev, _) = Process::dev(folder.path(), port, &[]).await;
-    let front = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (store, _) = start_dev(folder.path(), port, &[]).await;
+    let rig = Rig { store, port: port + 100, folder };
+    let front = Kubectl::new(&rig.path("kubeconfig"));
     let published = "get configmap -n kube-system extension-apiserver-authentication \
                      -o jsonpath={.data.requestheader-client-ca-file}";
-    let ca = folder.path().join("published-ca.crt");
+    let ca = rig.path("published-ca.crt");
     std::fs::write(&ca, front.ok(published).await).expect("written");
     let flags = [
         &format!("--requestheader-client-ca-file={}", ca.display()),
@@ -29,9 +29,8 @@ async fn extension_server_is_proxied_with_the_users_identity_and_may_go_down() {
         "--authorization-mode=RBAC",
         "--etcd-prefix=/garden",
     ];
-    let (flags, own_port) = (flags.map(str::to_owned), port + 100);
-    let garden = ApiServer::start_with(folder.path(), "garden", port, own_port, &flags).await;
-    let behind = Kubectl::find(&garden.kubeconfig);
+    let own_port = rig.port;
+    let (garden, behind) = rig.serve(&flags.join(" ")).await;
     assert_eq!(behind.apply(TREES).await.0, 0);
 
     front.ok("create service externalname garden --external-name=localhost").await;
@@ -47,7 +46,7 @@ async fn extension_server_is_proxied_with_the_users_identity_and_may_go_down() {
     let oak = front.apply("{apiVersion: garden.test/v1, kind: Tree, metadata: {name: oak}}").await;
     assert_eq!(oak.0, 0, "{oak:?}");
     // If its malformed selector were ignored, this request would delete all trees.
-    let admin = ClusterAdmin::open(&folder.path().join("kubeconfig")).await.expect("a kubeconfig");
+    let admin = ClusterAdmin::open(&rig.path("kubeconfig")).await.expect("a kubeconfig");
     let deletion = hyper::Request::delete("/apis/garden.test/v1/trees?labelSelector=a;b");
     let response = admin.api.0.request_text(deletion.body(Vec::new()).expect("a request")).await;
     assert!(response.expect_err("rejected").to_string().contains("invalid query"));

@@ -1,15 +1,13 @@
 //! Tests that `--force-new-cluster` takes effect only once, even if it stays in a unit file.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::ctl::ctl;
 use crate::members::join;
-use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
-use crate::tls::flags;
+use crate::support::*;
 
 const FORCE: &str = "--force-new-cluster";
 const IGNORED: &str = "ignoring --force-new-cluster";
@@ -30,10 +28,10 @@ impl Survivor {
     }
 
     /// Starts the member, and waits for a line of its log.
-    async fn start(&self, flag: &str, line: &str) -> Process {
-        let flags = flags(&self.data_dir(), "http", self.port, flag);
-        let child = command(engram(), &["server"]).args(flags).spawn().expect("it starts");
-        Process::once_logged(child, self.port, line).await
+    async fn start(&self, flag: &str, line: &str) -> Server {
+        let spec = MemberSpec::single(&self.data_dir(), self.port).with(flag);
+        let child = spec.command(engram()).spawn().expect("it starts");
+        Server::once_logged(child, self.port, line).await
     }
 
     async fn ctl(&self, line: &str) -> String {
@@ -41,7 +39,7 @@ impl Survivor {
     }
 
     /// Adds a member, and returns once the new member has applied a write.
-    async fn add_member(&self) -> Process {
+    async fn add_member(&self) -> Server {
         let port = free_ports();
         let (urls, own) = (format!("http://127.0.0.1:{}", port + 1), self.port + 1);
         self.ctl(&format!("member add other --peer-urls={urls}")).await;
@@ -58,20 +56,17 @@ impl Survivor {
 
     /// Waits until the member serves clients, and returns the size of its cluster.
     async fn cluster_size(&self) -> usize {
-        let (began, at) = (Instant::now(), format!("--endpoints=127.0.0.1:{}", self.port));
-        let mut pause = tokio::time::interval(Duration::from_millis(50));
-        loop {
-            let (code, out, error) = run(&["ctl", &at, "member", "list", "-o", "simple"]).await;
-            if code == 0 {
-                return out.lines().count();
-            }
-            assert!(began.elapsed() < TIMEOUT, "{error}");
-            pause.tick().await;
-        }
+        let line = format!("ctl --endpoints=127.0.0.1:{} member list -o simple", self.port);
+        retry("the member serves", async || {
+            let (code, out, error) = run_line(&line).await;
+            anyhow::ensure!(code == 0, error);
+            Ok(out.lines().count())
+        })
+        .await
     }
 
     /// Forces a new cluster, then adds a second member. Returns both members.
-    async fn force_and_repair(&self) -> (Process, Process) {
+    async fn force_and_repair(&self) -> (Server, Server) {
         self.start("", "ready to serve").await.stop(Signal::TERM).await;
         let forced = self.start(FORCE, "forcing a new cluster").await;
         assert_eq!(self.cluster_size().await, 1);
@@ -124,7 +119,7 @@ async fn leftover_force_new_cluster_flag_does_not_split_a_restored_cluster() {
          --initial-advertise-peer-urls={own} --initial-cluster=n={own},other={other}",
         survivor.data_dir().display()
     );
-    let (code, _, error) = run(&line.split(' ').collect::<Vec<_>>()).await;
+    let (code, _, error) = run_line(&line).await;
     assert_eq!(code, 0, "{error}");
     survivor.start(FORCE, IGNORED).await;
 }

@@ -1,5 +1,5 @@
-//! Tests requests with a foreign `Origin` or `Host` header. `jepsen-like-tests/store/console` sends them
-//! from a browser.
+//! Tests requests with a foreign `Origin` or `Host` header. `jepsen-like-tests/store/console` sends
+//! them from a browser.
 
 use peer_service::peer_client::PeerClient;
 use proto::etcdserverpb as pb;
@@ -9,8 +9,7 @@ use tokio::net::TcpStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request};
 
-use crate::support::{Process, free_ports};
-use crate::tls::{engram_server, flags};
+use crate::support::*;
 
 const PUT: &str = "POST /v3/kv/put";
 const WEBSOCKET: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\n\
@@ -45,7 +44,7 @@ async fn dev_rejects_foreign_origins_and_hosts_on_every_path() {
     for (nodes, last_member) in [("1", 0), ("3", 200)] {
         let folder = tempfile::tempdir().expect("a folder");
         let flags = ["--no-kubernetes", "--nodes", nodes];
-        let (dev, _) = Process::dev(folder.path(), free_ports(), &flags).await;
+        let (dev, _) = start_dev(folder.path(), free_ports(), &flags).await;
         let port = dev.port + last_member;
         let [own, rebound] = ["127.0.0.1", "page.example"].map(|it| format!("http://{it}:{port}"));
         let requests =
@@ -82,7 +81,7 @@ async fn dev_serves_the_origins_and_hosts_that_its_flags_allow() {
     {
         let folder = tempfile::tempdir().expect("a folder");
         let flags = ["--no-kubernetes", "--cors", cors, "--host-whitelist", hosts];
-        let (dev, _) = Process::dev(folder.path(), free_ports(), &flags).await;
+        let (dev, _) = start_dev(folder.path(), free_ports(), &flags).await;
         assert_eq!(status(dev.port, PUT, "a", Some("https://app.example")).await, 200);
         let origin = status(dev.port, PUT, "localhost", Some("https://page.example")).await;
         assert_eq!([origin, status(dev.port, PUT, "page.example", None).await], others);
@@ -97,7 +96,7 @@ async fn member_rejecting_foreign_requests_accepts_advertised_hosts_on_every_por
          --listen-metrics-urls http://127.0.0.1:{}",
         port + 100
     );
-    let _member = engram_server(flags(folder.path(), "http", port, &more), port).await;
+    let _member = start_member(folder.path(), port, &more).await;
     for (port, request) in [(port, PUT), (port + 100, "GET /metrics")] {
         for host in ["store.example", "localhost", "192.0.2.1", "[::1]"] {
             assert_eq!(status(port, request, host, None).await, 200, "{request} for {host}");
@@ -115,7 +114,7 @@ async fn member_rejecting_foreign_requests_accepts_advertised_hosts_on_every_por
 #[tokio::test]
 async fn peer_port_rejects_requests_from_web_pages() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let _member = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    let _member = start_member(folder.path(), port, "").await;
     let channel = Channel::from_shared(format!("http://127.0.0.1:{}", port + 1)).expect("a URL");
     let mut peer = PeerClient::new(channel.connect_lazy());
     let hello = raft_proto::peer::HelloRequest::default;
@@ -133,8 +132,7 @@ async fn server_allows_any_origin_by_default_like_etcd_and_logs_a_warning() {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
         let log = folder.path().join("log");
         let more = format!("{flag} --log-outputs=stderr,{}", log.display());
-        let flags = flags(&folder.path().join("data"), "http", port, &more);
-        let mut member = engram_server(flags, port).await;
+        let mut member = start_member(&folder.path().join("data"), port, &more).await;
         let status = status(port, PUT, "localhost", Some("https://page.example")).await;
         member.stop(Signal::TERM).await;
         let warns = std::fs::read_to_string(log).expect("a log").contains("any web page");

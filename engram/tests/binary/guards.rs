@@ -3,33 +3,24 @@
 use kubernetes_harness::client::Client;
 use kubernetes_harness::guards;
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use crate::kubernetes::ApiServer;
-use crate::support::{Process, TIMEOUT, free_ports};
+use crate::support::*;
 
 /// An API server with RBAC, the Node authorizer and NodeRestriction, and without controllers.
 pub(crate) struct GuardedServer {
-    pub(crate) api: ApiServer,
     admin: Client,
-    _store: Process,
-    _folder: TempDir,
+    _api: Server,
+    pub(crate) rig: Rig,
 }
 
 impl GuardedServer {
     pub(crate) async fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let port = free_ports();
-        let (store, _) =
-            Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-        let tokens = folder.path().join("tokens");
-        std::fs::write(&tokens, "admin-token,admin,1,system:masters\n").expect("written");
-        let mut flags = guards::FLAGS.map(str::to_owned).to_vec();
-        flags.push(format!("--token-auth-file={}", tokens.display()));
-        flags.push("--enable-bootstrap-token-auth".to_owned());
-        let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-        let admin = Client::new(port + 100, "admin-token").expect("a client");
-        Self { api, admin, _store: store, _folder: folder }
+        let rig = Rig::start().await;
+        rig.write("tokens", "admin-token,admin,1,system:masters\n");
+        let flags =
+            guards::FLAGS.join(" ") + " --token-auth-file=tokens --enable-bootstrap-token-auth";
+        let _api = rig.apiserver(&flags).await;
+        Self { admin: Client::new(rig.port, "admin-token").expect("a client"), _api, rig }
     }
 
     /// Repeats a request as a user until the response has this status and contains this text, and
@@ -45,13 +36,13 @@ impl GuardedServer {
             panic!("not USER METHOD PATH: {request}");
         };
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        let response = rig::pause::until(request, TIMEOUT, async || {
+        retry(request, async || {
             match guards::send(&self.admin, user, method, path, &body).await.expect("a response") {
                 (got, message) if got == code && message.contains(text) => Ok(message),
-                (got, message) => Err(format!("{got} {message:.600}")),
+                (got, message) => anyhow::bail!("{got} {message:.600}"),
             }
-        });
-        response.await.expect("the expected response")
+        })
+        .await
     }
 }
 

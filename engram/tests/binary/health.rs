@@ -2,56 +2,37 @@
 
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
 use services::etcdserverpb::auth_client::AuthClient;
-use services::etcdserverpb::maintenance_client::MaintenanceClient;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::certificates::{Ca, CertificateSpec};
-use crate::support::{Process, TIMEOUT, free_ports, run};
-use crate::tls::{engram_server, flags};
+use crate::support::*;
 
 /// Starts a member whose data and log file are in `folder`.
-async fn start(folder: &Path, more_flags: &str) -> Process {
+async fn start(folder: &Path, more_flags: &str) -> Server {
     let (port, log) = (free_ports(), folder.join("log"));
     let more = format!("--log-outputs stderr,{} {more_flags}", log.display());
-    engram_server(flags(&folder.join("data"), "http", port, &more), port).await
+    start_member(&folder.join("data"), port, &more).await
 }
 
 /// Sends a GET request and returns the whole response.
-async fn get(member: &Process, path: &str, accept: &str) -> String {
+async fn get(member: &Server, path: &str, accept: &str) -> String {
     send(member, &format!("GET {path} HTTP/1.0\r\nHost: localhost\r\nAccept: {accept}\r\n\r\n"))
         .await
 }
 
-async fn send(member: &Process, request: &str) -> String {
-    let mut stream =
-        tokio::net::TcpStream::connect(("127.0.0.1", member.port)).await.expect("open");
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await.expect("a response");
-    response
+async fn send(member: &Server, request: &str) -> String {
+    exchange(connect(member.port).await, request).await
 }
 
 /// Waits for a line of the log that contains all these texts, and returns it.
 async fn logged(folder: &Path, texts: &[&str]) -> String {
-    let deadline = Instant::now() + TIMEOUT;
-    let mut pause = tokio::time::interval(Duration::from_millis(20));
-    loop {
-        let log = std::fs::read_to_string(folder.join("log")).expect("a log");
-        if let Some(line) = log.lines().find(|line| texts.iter().all(|text| line.contains(text))) {
-            return line.to_owned();
-        }
-        assert!(Instant::now() < deadline, "no line with {texts:?} in:\n{log}");
-        pause.tick().await;
-    }
+    wait_for_log_line(&folder.join("log"), texts).await
 }
 
 /// Puts 100,000 bytes that do not compress, and returns the revision.
-pub(crate) async fn put_random(member: &Process, key: String) -> i64 {
+pub(crate) async fn put_random(member: &Server, key: String) -> i64 {
     let mut value = vec![0; 100_000];
     rand::fill(&mut value[..]);
     let request = pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() };
@@ -74,7 +55,7 @@ async fn member_with_a_damaged_table_file_is_unready_and_advises_replacement() {
     for number in 0..10 {
         put_random(&member, format!("key{number}")).await;
     }
-    let mut maintenance = MaintenanceClient::new(member.channel().await);
+    let mut maintenance = member.maintenance().await;
     maintenance.defragment(pb::DefragmentRequest {}).await.expect("all is in one table");
     let table = std::fs::File::options().write(true).open(largest_table(&data_dir)).expect("open");
     table.write_all_at(b"damaged by the disk", 450_000).expect("written");
@@ -88,9 +69,8 @@ async fn member_with_a_damaged_table_file_is_unready_and_advises_replacement() {
     logged(folder, &["\"level\":\"error\"", ".sst", "replace this member"]).await;
 
     member.kill().await;
-    let flags = flags(&data_dir, "http", member.port, "");
-    let args: Vec<&str> = ["server"].into_iter().chain(flags.iter().map(String::as_str)).collect();
-    let (code, _, error) = tokio::time::timeout(TIMEOUT, run(&args)).await.expect("it exits");
+    let (code, _, error) =
+        run_to_end(&mut MemberSpec::single(&data_dir, member.port).command(engram())).await;
     assert!(code == 1 && error.contains("Next step: replace this member"), "{error}");
 }
 
@@ -102,7 +82,7 @@ async fn large_store_starts_without_reading_values_and_finds_damage_in_the_backg
     for number in 0..700 {
         put_random(&member, format!("key{number}")).await;
     }
-    let mut maintenance = MaintenanceClient::new(member.channel().await);
+    let mut maintenance = member.maintenance().await;
     maintenance.defragment(pb::DefragmentRequest {}).await.expect("all is in tables");
     member.kill().await;
     // Some of the files may be obsolete.
@@ -129,7 +109,7 @@ async fn compacted_revisions_do_not_count_towards_the_quota() {
         let request = pb::CompactionRequest { revision, physical: true };
         member.kv().await.compact(request).await.expect("compacted");
     }
-    let mut maintenance = MaintenanceClient::new(member.channel().await);
+    let mut maintenance = member.maintenance().await;
     let status = maintenance.status(pb::StatusRequest {}).await.expect("a status").into_inner();
     assert!((100_000..110_000).contains(&status.db_size_in_use), "{status:?}");
 }

@@ -9,40 +9,28 @@ use controllers::joining::{
     ListedServer, OwnNode, admit_nodes,
 };
 use futures::FutureExt as _;
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData as _};
+use rcgen::{KeyPair, PublicKeyData as _};
+use rig::x509::signing_request;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::guards::GuardedServer;
-use crate::support::TIMEOUT;
+use crate::support::*;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const TOKEN_LIFE: Duration = Duration::from_secs(600);
 
 /// Returns a node's certificate request as base64-encoded PEM.
 fn encode_request(node: &str, names: &[&str], key: &KeyPair) -> String {
-    let names: Vec<_> = names.iter().map(|name| (*name).to_owned()).collect();
-    let mut params = CertificateParams::new(names).expect("valid names");
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
-    params.distinguished_name.push(DnType::CommonName, format!("system:node:{node}"));
-    let pem = params.serialize_request(key).and_then(|it| it.pem()).expect("a request");
-    let armored = credentials::pem::encode("FILE", pem.as_bytes());
-    armored.lines().filter(|line| !line.starts_with('-')).collect()
+    to_base64(&signing_request("system:nodes", &format!("system:node:{node}"), names, key))
 }
 
 /// Admits nodes as a server of `engram cluster` does, until the guard is dropped.
 fn admit(server: &GuardedServer, state: &watch::Sender<ControlPlaneState>) -> DropGuard {
     let (state, shutdown) = (state.clone(), CancellationToken::new());
     let source = Arc::new(move || std::future::ready(Ok(state.borrow().clone())).boxed());
-    tokio::spawn(admit_nodes(
-        server.api.kubeconfig.clone(),
-        vec![],
-        None,
-        source,
-        shutdown.clone(),
-    ));
+    tokio::spawn(admit_nodes(server.rig.kubeconfig(), vec![], None, source, shutdown.clone()));
     shutdown.drop_guard()
 }
 
@@ -60,17 +48,15 @@ async fn request(admin: &ClusterAdmin, token: &JoinToken, name: &str, node: &str
         "usages": ["digital signature", "client auth"],
         "request": encode_request(node, &[], &key),
     }});
-    let created = rig::pause::until("the request is created", TIMEOUT, async || {
-        api.create(REQUESTS, &object).await.map_err(|error| error.to_string())
-    });
-    created.await.expect("the token may request certificates");
+    retry("the token may request certificates", async || Ok(api.create(REQUESTS, &object).await?))
+        .await;
     credentials::digest::sha256_hex(&key.subject_public_key_info())
 }
 
 #[tokio::test]
 async fn join_token_is_approved_only_for_a_node_name_that_is_not_in_use() {
     let server = GuardedServer::start().await;
-    let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
+    let admin = ClusterAdmin::open(&server.rig.kubeconfig()).await.expect("a kubeconfig");
     admin.prepare().await.expect("the roles");
     let other = admin.create_token(TOKEN_LIFE).await.expect("a token");
     let shutdown = CancellationToken::new();
@@ -143,7 +129,7 @@ async fn worker_gets_no_certificate_for_a_server_that_was_added_later() {
     for (node, _) in &denied[1..] {
         get("/api/v1/events", &format!("the signing request {node} has")).await;
     }
-    let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
+    let admin = ClusterAdmin::open(&server.rig.kubeconfig()).await.expect("a kubeconfig");
     let token = admin.create_token(TOKEN_LIFE).await.expect("a token");
     request(&admin, &token, "three", "three").await;
     get("/api/v1/events", "certificate approve three").await;
@@ -170,15 +156,15 @@ async fn cluster_info_follows_the_server_with_the_newest_keys() {
     let ahead = state("ahead", 2);
     let _ahead = admit(&server, &ahead);
     server.expect(GET, &Value::Null, 200, "ahead").await;
-    let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
+    let admin = ClusterAdmin::open(&server.rig.kubeconfig()).await.expect("a kubeconfig");
     for count in 2..5 {
         ahead.send_modify(|it| it.servers.push(listed("added", count)));
-        let published = rig::pause::until("the server is listed", TIMEOUT, async || {
+        wait_until("the server is listed", async || {
             let (list, cas) = admin.api.cluster_info().await.expect("read").expect("published");
             assert_eq!(cas.ca_pem().as_deref(), Some(&b"ahead"[..]));
-            (list.servers.len() == usize::from(count)).then_some(()).ok_or(format!("{list:?}"))
-        });
-        published.await.expect("cluster-info is updated");
+            list.servers.len() == usize::from(count)
+        })
+        .await;
     }
 }
 
@@ -192,7 +178,7 @@ async fn upgrade_revokes_the_join_token_permission_to_claim_any_node_name() {
          "resources": ["certificatesigningrequests/nodeclient"]},
     ]});
     server.expect(&format!("admin POST {ROLES}"), &role, 201, "").await;
-    let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
+    let admin = ClusterAdmin::open(&server.rig.kubeconfig()).await.expect("a kubeconfig");
     admin.prepare().await.expect("the roles");
     let get = format!("admin GET {ROLES}/engram:node-joining");
     let role = server.expect(&get, &Value::Null, 200, "\"nodes\"").await;
@@ -203,7 +189,7 @@ async fn upgrade_revokes_the_join_token_permission_to_claim_any_node_name() {
 async fn nodes_can_read_the_published_pod_range_but_not_change_it() {
     const PATH: &str = "/api/v1/namespaces/kube-public/configmaps/engram-pod-range";
     let server = GuardedServer::start().await;
-    let admin = ClusterAdmin::open(&server.api.kubeconfig).await.expect("a kubeconfig");
+    let admin = ClusterAdmin::open(&server.rig.kubeconfig()).await.expect("a kubeconfig");
     admin.prepare().await.expect("the roles");
     assert_eq!(admin.api.pod_ranges().await.expect("a response"), []);
     for text in ["10.244.0.0/16", "10.240.0.0/12"] {

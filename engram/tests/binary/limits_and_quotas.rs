@@ -1,7 +1,6 @@
 //! Tests LimitRanges and ResourceQuotas through kubectl.
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 const LIMITS: &str = "apiVersion: v1\nkind: LimitRange\nmetadata: {name: limits}\nspec: {limits: \
                       [{type: Container, default: {cpu: 500m, memory: 1Gi}, max: {cpu: '1'}}]}\n";
@@ -9,9 +8,7 @@ const LIMITS: &str = "apiVersion: v1\nkind: LimitRange\nmetadata: {name: limits}
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn namespace_enforces_its_limit_range_and_resource_quota() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     check_limit_range(&kubectl).await;
     check_resource_quota(&kubectl).await;
 }
@@ -23,8 +20,7 @@ async fn assert_rejected(kubectl: &Kubectl, line: &str, message: &str) {
 }
 
 async fn check_limit_range(kubectl: &Kubectl) {
-    let (code, text) = kubectl.apply(LIMITS).await;
-    assert_eq!(code, 0, "{text}");
+    apply(kubectl, LIMITS).await;
     kubectl.ok("run plain --image=x").await;
     let limits = "get pod plain -o jsonpath={.spec.containers[0].resources.limits}";
     assert_eq!(kubectl.ok(limits).await, r#"{"cpu":"500m","memory":"1Gi"}"#);

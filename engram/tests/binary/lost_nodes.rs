@@ -1,42 +1,20 @@
 //! Tests nodes that stop sending heartbeats: their pods are replaced on other nodes, and no node
 //! counts as lost merely because the API server was down.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, command, engram, free_ports};
+use crate::support::*;
 
 /// The node monitor grace period. Simulated nodes send a heartbeat every ten seconds.
 const GRACE: Duration = Duration::from_secs(15);
 
-/// A store, an API server, and controllers with a short grace period for unresponsive nodes.
-struct ImpatientCluster {
-    _controllers: Process,
-    api: ApiServer,
-    _store: Process,
-}
-
-impl ImpatientCluster {
-    async fn start(folder: &Path) -> Self {
-        let port = free_ports();
-        let (store, _) = Process::dev(&folder.join("store"), port, &["--no-kubernetes"]).await;
-        let api = ApiServer::start(folder, "api", port, port + 100).await;
-        let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
-        let grace = format!("--node-monitor-grace-period={}s", GRACE.as_secs());
-        let flags = [
-            "controllers",
-            &kubeconfig,
-            &grace,
-            "--node-monitor-period=2s",
-            "--leader-elect=false",
-        ];
-        let child = command(engram(), &flags).spawn().expect("it starts");
-        let controllers = Process::once_logged(child, port, "starting").await;
-        ImpatientCluster { _controllers: controllers, api, _store: store }
-    }
+/// Starts controllers with a short grace period for unresponsive nodes.
+async fn start_controllers(rig: &Rig) -> Server {
+    let grace = format!("--node-monitor-grace-period={GRACE:?}");
+    rig.controllers(&format!("{grace} --node-monitor-period=2s --leader-elect=false"), "starting")
+        .await
 }
 
 /// Two pods that are evicted from an unreachable node after one second, and their Service.
@@ -66,13 +44,11 @@ spec: {selector: {app: web}, ports: [{port: 80}]}
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn pods_of_an_unresponsive_node_are_replaced_and_the_node_can_recover() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let cluster = ImpatientCluster::start(folder.path()).await;
-    let kubectl = Kubectl::find(&cluster.api.kubeconfig);
-    let file = folder.path().join("web.yaml");
-    std::fs::write(&file, WORKLOAD).expect("written");
-    kubectl.ok(&format!("apply -f {}", file.display())).await;
-    kubectl.ok("rollout status deployment/web --timeout=30s").await;
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("").await;
+    let _controllers = start_controllers(&rig).await;
+    apply(&kubectl, WORKLOAD).await;
+    kubectl.ok("rollout status deployment/web").await;
     let served = "get endpointslices -l kubernetes.io/service-name=web -o \
         jsonpath={.items[*].endpoints[?(@.conditions.ready==true)].nodeName}";
     kubectl.until_matches(served, "two endpoints", |text| text.split(' ').count() == 2).await;
@@ -99,20 +75,21 @@ async fn pods_of_an_unresponsive_node_are_replaced_and_the_node_can_recover() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn api_server_outage_does_not_mark_nodes_as_not_ready() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let cluster = ImpatientCluster::start(folder.path()).await;
-    let kubectl = Kubectl::find(&cluster.api.kubeconfig);
+    let rig = Rig::start().await;
+    let (api, kubectl) = rig.serve("").await;
+    let _controllers = start_controllers(&rig).await;
     let states = "get nodes -o jsonpath={.items[*].status.conditions[?(@.type==\"Ready\")].status}";
     kubectl.until(states, "True True True").await;
-    cluster.api.process.signal(Signal::STOP);
+    api.signal(Signal::STOP);
     // Wait longer than the grace period. Nodes cannot send heartbeats while the API server is
     // stopped.
     let late = format!("get nodes --request-timeout={}s", GRACE.as_secs() + 5);
     assert_ne!(kubectl.run(&late).await.0, 0, "it is stopped");
-    cluster.api.process.signal(Signal::CONT);
+    api.signal(Signal::CONT);
     let back = Instant::now();
     while back.elapsed() < GRACE * 2 / 3 {
         assert_eq!(kubectl.ok(states).await, "True True True", "after {:?}", back.elapsed());
+        pause(Duration::from_millis(500)).await;
     }
     let taints = kubectl.ok("get nodes -o jsonpath={.items[*].spec.taints}").await;
     assert_eq!(taints, "");

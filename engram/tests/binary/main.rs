@@ -1,4 +1,7 @@
 //! End-to-end tests of the `engram` binary, as used by people and by tools that launch etcd.
+//!
+//! Tests run beside each other, so only those in a module named `alone` may assert a short
+//! time limit.
 
 mod access;
 mod account_tokens;
@@ -6,7 +9,6 @@ mod admission;
 mod audit_log;
 mod backup;
 mod blocked_output;
-mod certificates;
 mod claims_and_budgets;
 mod cluster;
 mod component_names;
@@ -56,11 +58,9 @@ mod scheduler_failures;
 mod secrets;
 mod server;
 mod service_ranges;
-mod shell;
 mod shutdown;
 mod signing_requests;
 mod simulated_nodes;
-mod slow_link;
 mod spans;
 mod start;
 mod storage;

@@ -2,8 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 fn definition(stored: &str) -> Value {
     let versions = ["v1", "v2"].map(|name| {
@@ -16,17 +15,12 @@ fn definition(stored: &str) -> Value {
             "names": {"plural": "hats", "kind": "Hat"}}})
 }
 
-async fn apply(kubectl: &Kubectl, object: Value) {
-    let (code, text) = kubectl.apply(&object.to_string()).await;
-    assert_eq!(code, 0, "{text}");
-}
-
 /// Runs a migration to completion, and returns its conditions.
 async fn migrate(kubectl: &Kubectl, name: &str, group: &str, resource: &str) -> String {
     let migration = json!({"apiVersion": "storagemigration.k8s.io/v1",
         "kind": "StorageVersionMigration", "metadata": {"name": name},
         "spec": {"resource": {"group": group, "resource": resource}}});
-    apply(kubectl, migration).await;
+    apply(kubectl, &migration.to_string()).await;
     let get = format!("get storageversionmigration {name} -o jsonpath={{.status.conditions}}");
     kubectl.until(&get, "MigrationCompleted").await;
     kubectl.ok(&get).await
@@ -51,14 +45,12 @@ spec: {policyName: frozen, validationActions: [Deny]}
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn old_stored_version_is_dropped_only_after_all_objects_are_migrated() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
-    apply(&kubectl, definition("v1")).await;
+    let (_folder, dev, kubectl) = dev_cluster(&[]).await;
+    apply(&kubectl, &definition("v1").to_string()).await;
     kubectl.until("get hats", "No resources found").await;
     let hat = json!({"apiVersion": "shop.test/v1", "kind": "Hat", "metadata": {"name": "red"}});
-    apply(&kubectl, hat).await;
-    apply(&kubectl, definition("v2")).await;
+    apply(&kubectl, &hat.to_string()).await;
+    apply(&kubectl, &definition("v2").to_string()).await;
     let stored = async || {
         let text = dev.get("/registry/shop.test/hats/default/red").await.expect("stored");
         let hat: Value = serde_json::from_str(&text).expect("JSON");

@@ -8,17 +8,15 @@ use controllers::joining::ClusterAdmin;
 use credentials::digest::{detached_signature, sha256_hex};
 use serde_json::json;
 
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
+use crate::support::*;
 
 const MISSING: &str = "this machine cannot run containers yet";
 
 /// Runs a command line that must fail with the given text, and returns its whole error message.
 async fn assert_fails_with(folder: &Path, line: &str, expected: &str) -> String {
     let mut command = command(engram(), &line.split(' ').collect::<Vec<_>>());
-    let output = command.env("PATH", folder).current_dir(folder).output();
-    let output = tokio::time::timeout(TIMEOUT, output).await.expect("it ends").expect("it runs");
-    let message = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!output.status.success() && message.contains(expected), "{line}: {message}");
+    let (code, _, message) = run_to_end(command.env("PATH", folder).current_dir(folder)).await;
+    assert!(code != 0 && message.contains(expected), "{line}: {message}");
     message
 }
 
@@ -69,7 +67,7 @@ async fn invalid_node_flags_are_reported() {
 async fn node_joins_only_the_cluster_that_matches_its_token() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();
-    let (mut dev, _) = Process::dev(folder, free_ports(), &["--sim-nodes", "0"]).await;
+    let (mut dev, _) = start_dev(folder, free_ports(), &["--sim-nodes", "0"]).await;
     let admin = ClusterAdmin::open(&folder.join("kubeconfig")).await.expect("a kubeconfig");
     let token = admin.create_token(Duration::from_secs(600)).await.expect("a token").to_string();
     let join = |token: &str| format!("node --join {} --token {token}", admin.endpoint.server);
@@ -84,10 +82,8 @@ async fn node_joins_only_the_cluster_that_matches_its_token() {
     info["data"][format!("jws-kubeconfig-{id}")] = json!(detached_signature(&content, id, secret));
     admin.api.create("/api/v1/namespaces/kube-public/configmaps", &info).await.expect("created");
     admin.prepare().await.expect("the rights");
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    while !assert_fails_with(folder, &join(&token), "").await.contains(MISSING) {
-        assert!(tokio::time::Instant::now() < deadline, "a valid token is rejected");
-    }
+    let is_accepted = async || assert_fails_with(folder, &join(&token), "").await.contains(MISSING);
+    wait_until("a valid token is accepted", is_accepted).await;
     for (token, expected) in [
         (format!("{token}.{}", sha256_hex(admin.endpoint.ca_data.as_bytes())), MISSING),
         (format!("{token}.{}", sha256_hex(b"another")), "a cluster with another CA"),

@@ -5,8 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, TIMEOUT, engram, free_ports};
+use crate::support::*;
 
 const PLUGINS: &str = "AlwaysPullImages,DenyServiceExternalIPs,EventRateLimit,\
     ExtendedResourceToleration,LimitPodHardAntiAffinityTopology,\
@@ -183,18 +182,18 @@ async fn start_server(
     let mut command = rig::with_this_thread(program);
     command.args(line.split(' ')).current_dir(folder);
     let server = rig::Process::start("api", command, &folder.join("log")).expect("it starts");
-    let kubectl = Kubectl::find(&folder.join("none")).as_user(port + 100, "admin", "{token: a}");
+    let kubectl = Kubectl::new(&folder.join("none")).as_user(port + 100, "admin", "{token: a}");
     let is_ready = async || match kubectl.run("get --raw /readyz").await {
         (0, _) => Ok(()),
-        _ => Err(server.tail()),
+        _ => Err(anyhow::anyhow!(server.tail())),
     };
-    rig::pause::until("readiness", TIMEOUT * 4, is_ready).await.expect("it is ready");
+    retry("readiness", is_ready).await;
     (server, kubectl)
 }
 
 async fn check_responses(program: &Path, folder: &Path) {
     let port = free_ports();
-    let (_store, _) = Process::dev(&folder.join("store"), port, &["--no-kubernetes"]).await;
+    let (_store, _) = start_dev(&folder.join("store"), port, &["--no-kubernetes"]).await;
     let key = rcgen::KeyPair::generate().expect("a key");
     let tokens = "a,admin,admin,system:masters\n";
     for (file, text) in [
@@ -206,8 +205,7 @@ async fn check_responses(program: &Path, folder: &Path) {
         std::fs::write(folder.join(file), text).expect("written");
     }
     let (server, kubectl) = start_server(program, folder, port, "NodeRestriction").await;
-    let (code, text) = kubectl.apply(OBJECTS).await;
-    assert_eq!(code, 0, "{text}");
+    apply(&kubectl, OBJECTS).await;
     drop(server);
 
     let (_server, kubectl) = start_server(program, folder, port, PLUGINS).await;

@@ -1,14 +1,11 @@
 //! Tests HTTP/2 pings in both directions at the frame level, and compares the results with etcd.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
-use crate::certificates::{Ca, CertificateSpec};
-use crate::support::{Process, TIMEOUT, engram, free_ports};
-use crate::tls::{dial, flags, server_flags, started};
+use crate::support::*;
+use crate::tls::{dial_member, server_flags};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -35,9 +32,7 @@ struct Frame {
 
 impl BareClient {
     async fn open(port: u16) -> Self {
-        let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
-        stream.set_nodelay(true).expect("set");
-        Self::over(stream).await
+        Self::over(connect(port).await).await
     }
 
     async fn over(stream: impl ByteStream + 'static) -> Self {
@@ -66,7 +61,7 @@ impl BareClient {
             self.0.read_exact(&mut payload).await.ok()?;
             Some(Frame { kind, flags, stream: u32::from_be_bytes(stream), payload })
         };
-        tokio::time::timeout(TIMEOUT, read).await.expect("a frame or an end in time")
+        in_time("a frame or an end in time", read).await
     }
 
     /// Returns the next frame that matches `wanted`, skipping others such as SETTINGS and
@@ -84,11 +79,10 @@ impl BareClient {
     /// Sends up to `times` pings in sequence. Returns how many were acknowledged before the
     /// connection closed, and the GOAWAY payload, if any.
     async fn ping(&mut self, times: u64, pause: Duration) -> (u64, Option<Vec<u8>>) {
-        let mut clock = tokio::time::interval(pause.max(Duration::from_nanos(1)));
-        clock.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         for acknowledged in 0..times {
             if !pause.is_zero() {
-                clock.tick().await;
+                // The pause follows the last acknowledgement, so the server sees all of it.
+                rig::pause::pause(pause).await;
             }
             self.send(PING, 0, 0, &acknowledged.to_be_bytes()).await;
             let is_reply = |frame: &Frame| {
@@ -135,23 +129,6 @@ const WATCH_K: &[u8] = &[0x0a, 3, 0x0a, 1, b'k'];
 const RANGE_K: &[u8] = &[0x0a, 1, b'k'];
 const NO_PAUSE: Duration = Duration::ZERO;
 
-/// Starts Engram and etcd with these flags, and returns their ports and processes, in that order.
-async fn start_engram_and_etcd(
-    folder: &Path,
-    scheme: &str,
-    more: &str,
-) -> ([u16; 2], [Process; 2]) {
-    let peers = rig::peers_with(&["etcd"]);
-    let (own, upstream) = (free_ports(), free_ports());
-    let mut own_flags = flags(&folder.join("own"), scheme, own, more);
-    own_flags.insert(0, "server".to_owned());
-    let upstream_flags = flags(&folder.join("upstream"), scheme, upstream, more);
-    let etcd = peers.join("etcd");
-    let (a, b) =
-        tokio::join!(started(engram(), own_flags, own), started(&etcd, upstream_flags, upstream));
-    ([own, upstream], [a, b])
-}
-
 /// Builds the expected GOAWAY payload: the last stream ID, ENHANCE_YOUR_CALM, and the debug text
 /// that clients look for.
 fn goaway_payload(last_stream: u32) -> Vec<u8> {
@@ -161,9 +138,8 @@ fn goaway_payload(last_stream: u32) -> Vec<u8> {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn client_that_pings_too_often_gets_goaway_as_in_etcd() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (ports, _processes) = start_engram_and_etcd(folder.path(), "http", "").await;
-    for port in ports {
+    let both = EngramAndEtcd::start("http", "").await;
+    for port in both.ports {
         let mut idle = BareClient::open(port).await;
         let (acknowledged, goaway) = idle.ping(10, NO_PAUSE).await;
         assert_eq!(
@@ -196,10 +172,9 @@ async fn client_that_pings_too_often_gets_goaway_as_in_etcd() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn keepalive_min_time_permits_pings_only_while_a_call_is_open() {
-    let folder = tempfile::tempdir().expect("a folder");
     let more = "--grpc-keepalive-min-time=20ms";
-    let (ports, _processes) = start_engram_and_etcd(folder.path(), "http", more).await;
-    for port in ports {
+    let both = EngramAndEtcd::start("http", more).await;
+    for port in both.ports {
         let mut watching = BareClient::open(port).await;
         watching.call(1, "/etcdserverpb.Watch/Watch", WATCH_K, false).await;
         watching.until(|frame| frame.kind == DATA).await.expect("created");
@@ -217,31 +192,36 @@ async fn pings_are_unlimited_on_a_tls_port_shared_with_http_as_in_etcd() {
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let more = server_flags(&server);
-    let (ports, _processes) = start_engram_and_etcd(folder.path(), "https", &more).await;
-    for port in ports {
-        let mut idle = BareClient::over(dial(port, &ca, None, b"h2").await.expect("let in")).await;
+    let both = EngramAndEtcd::start("https", &more).await;
+    for port in both.ports {
+        let mut idle =
+            BareClient::over(dial_member(port, &ca, None, b"h2").await.expect("let in")).await;
         assert_eq!(idle.ping(12, NO_PAUSE).await, (12, None), "{port}");
     }
 }
 
-#[tokio::test]
-#[ignore = "needs etcd"]
-async fn client_that_ignores_keepalive_pings_is_disconnected() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let more = "--grpc-keepalive-interval=1s --grpc-keepalive-timeout=1s";
-    let (ports, _processes) = start_engram_and_etcd(folder.path(), "http", more).await;
-    for port in ports {
-        let (began, mut silent) = (Instant::now(), BareClient::open(port).await);
-        silent.until(|frame| frame.kind == PING).await.expect("a keepalive ping");
-        assert!(began.elapsed() >= Duration::from_millis(900), "{port}: not before its time");
-        assert_eq!(silent.until(|frame| frame.kind == PING).await, None, "{port}: closed");
-        let took = began.elapsed();
-        assert!(took < Duration::from_secs(8), "{port}: {took:?}");
+mod alone {
+    use super::*;
 
-        let mut alive = BareClient::open(port).await;
-        for _ in 0..3 {
-            let ping = alive.until(|f| f.kind == PING && f.flags & ACK == 0).await;
-            alive.send(PING, ACK, 0, &ping.expect("a ping").payload).await;
-        }
+    #[tokio::test]
+    #[ignore = "needs etcd"]
+    async fn client_that_ignores_keepalive_pings_is_disconnected() {
+        let more = "--grpc-keepalive-interval=1s --grpc-keepalive-timeout=1s";
+        let both = EngramAndEtcd::start("http", more).await;
+        let checks = both.ports.map(async |port| {
+            let (began, mut silent) = (Instant::now(), BareClient::open(port).await);
+            silent.until(|frame| frame.kind == PING).await.expect("a keepalive ping");
+            assert!(began.elapsed() >= Duration::from_millis(900), "{port}: not before its time");
+            assert_eq!(silent.until(|frame| frame.kind == PING).await, None, "{port}: closed");
+            let took = began.elapsed();
+            assert!(took < Duration::from_secs(8), "{port}: {took:?}");
+
+            let mut alive = BareClient::open(port).await;
+            for _ in 0..3 {
+                let ping = alive.until(|f| f.kind == PING && f.flags & ACK == 0).await;
+                alive.send(PING, ACK, 0, &ping.expect("a ping").payload).await;
+            }
+        });
+        futures::future::join_all(checks).await;
     }
 }

@@ -1,16 +1,13 @@
 //! Tests changing pods and setting their priority with kubectl.
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn kubectl_can_debug_replace_and_prioritize_pods() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     kubectl.ok("run web --image=nginx:1.26").await;
-    kubectl.ok("wait --for=condition=Ready pod/web --timeout=20s").await;
+    kubectl.ok("wait --for=condition=Ready pod/web").await;
 
     kubectl.ok("debug web --image=busybox --attach=false").await;
     let added = "get pod web -o jsonpath={.spec.ephemeralContainers[*].image}";
@@ -40,9 +37,7 @@ async fn kubectl_can_debug_replace_and_prioritize_pods() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn a_pod_too_large_for_every_node_stays_pending_and_reports_the_reason() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     let container = r#"{"name":"big","image":"x","resources":{"requests":{"cpu":"1e99"}}}"#;
     let overrides = format!(r#"{{"spec":{{"containers":[{container}]}}}}"#);
     kubectl.ok(&format!("run big --image=x --overrides={overrides}")).await;
@@ -53,9 +48,7 @@ async fn a_pod_too_large_for_every_node_stays_pending_and_reports_the_reason() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn projected_certificates_and_trust_bundles_are_validated() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "0"]).await;
     let certificate =
         |rest: &str| format!("podCertificate: {{signerName: a.test/b, keyType: ED25519, {rest}}}");
     for (source, expected) in [

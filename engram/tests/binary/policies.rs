@@ -1,7 +1,6 @@
 //! Admission policies, with the controller that checks their types.
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 const POLICY: &str = r#"
 apiVersion: admissionregistration.k8s.io/v1
@@ -26,11 +25,8 @@ spec: {policyName: small, validationActions: [Deny]}
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn a_policy_is_enforced_counted_in_metrics_and_type_checked() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
-    let (code, text) = kubectl.apply(POLICY).await;
-    assert_eq!(code, 0, "{text}");
+    let (_folder, _dev, kubectl) = dev_cluster(&[]).await;
+    apply(&kubectl, POLICY).await;
     let create = "create deployment web --image=demo --dry-run=server";
     kubectl.until(&format!("{create} --replicas=3"), "denied request: failed expression").await;
     kubectl.ok(create).await;
@@ -81,12 +77,10 @@ spec: {policyName: old, validationActions: [Deny]}
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn a_policy_for_a_version_that_is_not_served_covers_the_other_versions() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
-    let (code, text) = kubectl.apply(RETIRED_VERSION).await;
-    assert_eq!(code, 0, "{text}");
-    let file = folder.path().join("thing.json");
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("").await;
+    apply(&kubectl, RETIRED_VERSION).await;
+    let file = rig.path("thing.json");
     let thing = r#"{"apiVersion":"example.com/v2","kind":"Thing","metadata":{"name":"a"}}"#;
     std::fs::write(&file, thing).expect("written");
     let path = "/apis/example.com/v2/things?dryRun=All";

@@ -9,36 +9,23 @@ use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::Channel;
 
-use crate::support::{Process, TIMEOUT, free_ports};
+use crate::support::*;
 
-/// The time within which a stopped leader must exit.
-const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
-
-/// The time within which a leadership transfer must produce a new leader.
-const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
-
-pub(crate) async fn quorum(folder: &Path, size: usize) -> Vec<Process> {
+pub(crate) async fn quorum(folder: &Path, size: usize) -> Vec<Server> {
     let ports: Vec<u16> = (0..size).map(|_| free_ports()).collect();
-    let names = ports.iter().enumerate();
-    let cluster: Vec<String> =
-        names.map(|(at, port)| format!("n{at}=http://127.0.0.1:{}", port + 1)).collect();
-    let cluster = cluster.join(",");
-    let starts = ports.iter().enumerate().map(|(at, port)| {
-        let (data_dir, cluster) = (folder.join(format!("n{at}")), cluster.as_str());
-        async move { Process::member(&data_dir, *port, &format!("n{at}"), cluster).await }
-    });
-    let members = futures::future::join_all(starts).await;
+    let specs = MemberSpec::cluster(folder, &ports).into_iter().map(MemberSpec::with_log);
+    let members = start_members(&Vec::from_iter(specs)).await;
     // A member is ready when it has applied its own client URLs; the others do so a moment later.
-    let began = Instant::now();
+    let mut backoff = Backoff::start();
     for member in &members {
         while member_list(member).await.iter().any(|known| known.client_urls.is_empty()) {
-            assert!(began.elapsed() < TIMEOUT, "a member's client URLs stay unknown");
+            backoff.pause("a member's client URLs stay unknown").await;
         }
     }
     members
 }
 
-async fn member_list(member: &Process) -> Vec<pb::Member> {
+async fn member_list(member: &Server) -> Vec<pb::Member> {
     let mut client = ClusterClient::new(member.channel().await);
     client.member_list(pb::MemberListRequest::default()).await.expect("a list").into_inner().members
 }
@@ -47,47 +34,25 @@ async fn member_list(member: &Process) -> Vec<pb::Member> {
 async fn an_initial_member_that_never_started_is_listed_by_name() {
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports(), free_ports()];
-    let cluster = [0, 1, 2].map(|at| format!("n{at}=http://127.0.0.1:{}", ports[at] + 1)).join(",");
-    let start = async |at: usize, name| {
-        Process::member(&folder.path().join(name), ports[at], name, &cluster).await
-    };
-    let (first, _second) = tokio::join!(start(0, "n0"), start(1, "n1"));
-    let mut names: Vec<_> = member_list(&first).await.into_iter().map(|known| known.name).collect();
+    let members = start_members(&MemberSpec::cluster(folder.path(), &ports)[..2]).await;
+    let mut names: Vec<_> =
+        member_list(&members[0]).await.into_iter().map(|known| known.name).collect();
     names.sort();
     assert_eq!(names, ["n0", "n1", "n2"]);
 }
 
 /// Returns the index of the member that is the leader.
-pub(crate) async fn leader(members: &[Process]) -> usize {
-    let began = Instant::now();
-    let mut pause = tokio::time::interval(Duration::from_millis(20));
-    while began.elapsed() < TIMEOUT {
+pub(crate) async fn leader(members: &[Server]) -> usize {
+    let mut backoff = Backoff::start();
+    loop {
         for (at, member) in members.iter().enumerate() {
-            let mut client = MaintenanceClient::new(member.channel().await);
-            let status = client.status(pb::StatusRequest {}).await.expect("a status").into_inner();
-            let own = status.header.expect("a header").member_id;
-            if status.leader == own {
+            let status = member.status().await;
+            if status.leader == status.header.expect("a header").member_id {
                 return at;
             }
         }
-        pause.tick().await;
+        backoff.pause("no member is the leader").await;
     }
-    panic!("no leader within {TIMEOUT:?}");
-}
-
-#[tokio::test]
-async fn a_stopped_leader_transfers_leadership_and_exits_in_time() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut members = quorum(folder.path(), 3).await;
-    members[0].put("a", "1").await;
-    let mut old = members.remove(leader(&members).await);
-    let (status, took) = old.stop(Signal::TERM).await;
-    assert!(status.success(), "{status}");
-    assert!(took < EXIT_TIMEOUT, "the leader took {took:?} to end");
-    let began = Instant::now();
-    members[0].put("a", "2").await;
-    assert!(began.elapsed() < EXIT_TIMEOUT, "no leader for {:?}", began.elapsed());
-    assert_eq!(members[1].get("a").await.as_deref(), Some("2"));
 }
 
 #[tokio::test]
@@ -96,7 +61,7 @@ async fn three_healthy_members_log_no_error() {
     let mut members = quorum(folder.path(), 3).await;
     for (at, member) in members.iter().enumerate() {
         member.put("a", &at.to_string()).await;
-        let mut maintenance = MaintenanceClient::new(member.channel().await);
+        let mut maintenance = member.maintenance().await;
         maintenance.defragment(pb::DefragmentRequest {}).await.expect("it is done");
     }
     let compaction = pb::CompactionRequest { revision: 3, physical: true };
@@ -118,47 +83,6 @@ async fn three_healthy_members_log_no_error() {
     }
 }
 
-/// Returns the leader and term that a member reports, over an existing connection.
-async fn status(client: &mut MaintenanceClient<Channel>) -> (u64, u64) {
-    let status = client.status(pb::StatusRequest {}).await.expect("a status").into_inner();
-    (status.leader, status.raft_term)
-}
-
-#[tokio::test]
-async fn a_stopped_leader_is_replaced_within_half_a_second_in_the_next_term() {
-    let mut took = Vec::new();
-    // Allow three attempts, because other load on the machine may delay one or two.
-    while took.iter().all(|took| *took >= TRANSFER_TIMEOUT) {
-        assert!(took.len() < 3, "the next leaders took {took:?}");
-        took.push(handover().await);
-    }
-}
-
-/// Returns the time from sending SIGTERM to the leader until another member is the leader.
-async fn handover() -> Duration {
-    let folder = tempfile::tempdir().expect("a folder");
-    let mut members = quorum(folder.path(), 3).await;
-    let mut old = members.remove(leader(&members).await);
-    let mut other = MaintenanceClient::new(members[0].channel().await);
-    let (before, term) = status(&mut other).await;
-    let began = Instant::now();
-    old.signal(Signal::TERM);
-    let mut pause = tokio::time::interval(Duration::from_millis(5));
-    let (took, next_term) = loop {
-        let (now, term) = status(&mut other).await;
-        if now != before && now != 0 {
-            break (began.elapsed(), term);
-        }
-        assert!(began.elapsed() < TIMEOUT, "no new leader");
-        pause.tick().await;
-    };
-    assert_eq!(next_term, term + 1);
-    let ended = tokio::time::timeout(TIMEOUT, old.child.wait()).await;
-    let status = ended.expect("it ends").expect("it can be waited for");
-    assert!(status.success(), "{status}");
-    took
-}
-
 #[tokio::test]
 async fn a_five_member_cluster_survives_the_loss_of_two_members() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -172,4 +96,69 @@ async fn a_five_member_cluster_survives_the_loss_of_two_members() {
     }
     members[0].put("a", "2").await;
     assert_eq!(members[2].get("a").await.as_deref(), Some("2"));
+}
+
+mod alone {
+    use super::*;
+
+    /// The time within which a stopped leader must exit.
+    const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+    /// The time within which a leadership transfer must produce a new leader.
+    const TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
+
+    #[tokio::test]
+    async fn a_stopped_leader_transfers_leadership_and_exits_in_time() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut members = quorum(folder.path(), 3).await;
+        members[0].put("a", "1").await;
+        let mut old = members.remove(leader(&members).await);
+        let (status, took) = old.stop(Signal::TERM).await;
+        assert!(status.success(), "{status}");
+        assert!(took < EXIT_TIMEOUT, "the leader took {took:?} to end");
+        let began = Instant::now();
+        members[0].put("a", "2").await;
+        assert!(began.elapsed() < EXIT_TIMEOUT, "no leader for {:?}", began.elapsed());
+        assert_eq!(members[1].get("a").await.as_deref(), Some("2"));
+    }
+
+    /// Returns the leader and term that a member reports, over an existing connection.
+    async fn status(client: &mut MaintenanceClient<Channel>) -> (u64, u64) {
+        let status = client.status(pb::StatusRequest {}).await.expect("a status").into_inner();
+        (status.leader, status.raft_term)
+    }
+
+    #[tokio::test]
+    async fn a_stopped_leader_is_replaced_within_half_a_second_in_the_next_term() {
+        let mut took = Vec::new();
+        // Allow three attempts, because other load on the machine may delay one or two.
+        while took.iter().all(|took| *took >= TRANSFER_TIMEOUT) {
+            assert!(took.len() < 3, "the next leaders took {took:?}");
+            took.push(handover().await);
+        }
+    }
+
+    /// Returns the time from sending SIGTERM to the leader until another member is the leader.
+    async fn handover() -> Duration {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut members = quorum(folder.path(), 3).await;
+        let mut old = members.remove(leader(&members).await);
+        let mut other = members[0].maintenance().await;
+        let (before, term) = status(&mut other).await;
+        let began = Instant::now();
+        old.signal(Signal::TERM);
+        let mut pause = tokio::time::interval(Duration::from_millis(5));
+        let (took, next_term) = loop {
+            let (now, term) = status(&mut other).await;
+            if now != before && now != 0 {
+                break (began.elapsed(), term);
+            }
+            assert!(began.elapsed() < TIMEOUT, "no new leader");
+            pause.tick().await;
+        };
+        assert_eq!(next_term, term + 1);
+        let status = old.wait_for_exit().await;
+        assert!(status.success(), "{status}");
+        took
+    }
 }

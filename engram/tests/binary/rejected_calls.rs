@@ -3,7 +3,6 @@
 //!
 //! Must not know: how the server distinguishes a gRPC call from a plain HTTP request.
 
-use std::path::Path;
 use std::time::Duration;
 
 use http_body_util::{BodyExt as _, Full};
@@ -13,9 +12,8 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::certificates::{Ca, CertificateSpec};
-use crate::support::{Process, TIMEOUT, engram, free_ports};
-use crate::tls::{dial, flags, server_flags, started};
+use crate::support::*;
+use crate::tls::{dial_member, server_flags};
 
 /// A test request: method, path, content type and gRPC timeout. Empty headers are omitted.
 type ProbeRequest = [&'static str; 4];
@@ -54,22 +52,10 @@ const PAGES: &[ProbeRequest] =
 
 /// Starts Engram and etcd with the same flags. With `split`, plain HTTP gets its own port, 100
 /// above the client port.
-async fn pair(folder: &Path, scheme: &str, split: bool, more: &str) -> [Process; 2] {
-    let peers = rig::peers_with(&["etcd"]);
-    let args = |name: &str, port: u16| {
-        let pages = format!("--listen-client-http-urls {scheme}://127.0.0.1:{}", port + 100);
-        let more = format!("{more} {}", if split { pages.as_str() } else { "" });
-        flags(&folder.join(name), scheme, port, &more)
-    };
-    let (own, upstream) = (free_ports(), free_ports());
-    let mut own_args = args("own", own);
-    own_args.insert(0, "server".to_owned());
-    let etcd = peers.join("etcd");
-    let (a, b) = tokio::join!(
-        started(engram(), own_args, own),
-        started(&etcd, args("upstream", upstream), upstream)
-    );
-    [a, b]
+async fn pair(scheme: &str, split: bool, more: &str) -> EngramAndEtcd {
+    let pages = format!("--listen-client-http-urls {scheme}://127.0.0.1:SPARE_PORT");
+    EngramAndEtcd::start(scheme, &format!("{more} {}", if split { pages.as_str() } else { "" }))
+        .await
 }
 
 /// Sends a request and summarizes the response: the HTTP status, then either the gRPC status and
@@ -119,17 +105,14 @@ async fn probe_all(port: u16, ca: Option<&Ca>, requests: &[ProbeRequest]) -> Vec
     let probes = requests.iter().map(|probe_request| async move {
         let response = async {
             match ca {
-                None => {
-                    let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
-                    probe(stream, probe_request, FRAME).await
-                }
+                None => probe(connect(port).await, probe_request, FRAME).await,
                 Some(ca) => {
-                    probe(dial(port, ca, None, b"h2").await.expect("let in"), probe_request, FRAME)
-                        .await
+                    let stream = dial_member(port, ca, None, b"h2").await.expect("let in");
+                    probe(stream, probe_request, FRAME).await
                 }
             }
         };
-        let response = tokio::time::timeout(TIMEOUT, response).await.expect("in time");
+        let response = in_time("a response", response).await;
         format!(
             "{probe_request:?}: {}",
             response.unwrap_or_else(|error| panic!("{probe_request:?}: {error}"))
@@ -159,9 +142,8 @@ fn assert_contains_all(replies: &str, lines: &[&str]) {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn plaintext_and_grpc_only_ports_reject_with_grpc_errors_like_etcd() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let shared = pair(&folder.path().join("shared"), "http", false, "").await;
-    let replies = assert_same_responses([shared[0].port, shared[1].port], None, REQUESTS).await;
+    let shared = pair("http", false, "").await;
+    let replies = assert_same_responses(shared.ports, None, REQUESTS).await;
     let rejections = [
         "400 13 malformed grpc-timeout: strconv.ParseUint: parsing \"soo\": invalid syntax",
         "415 3 invalid gRPC request content-type \"application/grpcx\"",
@@ -170,8 +152,8 @@ async fn plaintext_and_grpc_only_ports_reject_with_grpc_errors_like_etcd() {
         "200 12 unknown service no.Service",
     ];
     assert_contains_all(&replies, &rejections);
-    let split = pair(&folder.path().join("split"), "http", true, "").await;
-    let ports = [split[0].port, split[1].port];
+    let split = pair("http", true, "").await;
+    let ports = split.ports;
     assert_contains_all(&assert_same_responses(ports, None, REQUESTS).await, &rejections);
     // A gRPC-only port serves no plain HTTP endpoints.
     let replies = assert_same_responses(ports, None, PAGES).await;
@@ -184,8 +166,8 @@ async fn tls_ports_shared_with_http_reject_with_http_errors_like_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let more = server_flags(&ca.sign("server", &CertificateSpec::local("server", 1)));
-    let shared = pair(&folder.path().join("shared"), "https", false, &more).await;
-    let ports = [shared[0].port, shared[1].port];
+    let shared = pair("https", false, &more).await;
+    let ports = shared.ports;
     let replies = assert_same_responses(ports, Some(&ca), REQUESTS).await;
     assert_contains_all(
         &replies,
@@ -200,8 +182,8 @@ async fn tls_ports_shared_with_http_reject_with_http_errors_like_etcd() {
         &assert_same_responses(ports, Some(&ca), PAGES).await,
         &["200  {\"health\":\"true\""],
     );
-    let split = pair(&folder.path().join("split"), "https", true, &more).await;
-    let ports = [split[0].port, split[1].port];
+    let split = pair("https", true, &more).await;
+    let ports = split.ports;
     let replies = assert_same_responses(ports, Some(&ca), REQUESTS).await;
     assert_contains_all(
         &replies,
@@ -220,15 +202,14 @@ async fn tls_ports_shared_with_http_reject_with_http_errors_like_etcd() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_timed_out_call_ends_with_deadline_exceeded_instead_of_cancelled() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let both = pair(folder.path(), "http", false, "").await;
+    let both = pair("http", false, "").await;
     let lock = async |port: u16, timeout: &'static str| {
         let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
         let probe_request = ["POST", "/v3lockpb.Lock/Lock", GRPC, timeout];
         let pending = probe(stream, &probe_request, b"\0\0\0\0\x03\x0a\x01a");
-        tokio::time::timeout(TIMEOUT, pending).await.expect("in time")
+        in_time("a response", pending).await
     };
-    for (process, is_own) in both.iter().zip([true, false]) {
+    for (process, is_own) in both.members.iter().zip([true, false]) {
         assert_eq!(lock(process.port, "60S").await.expect("free"), "200 0 ");
         let began = std::time::Instant::now();
         match lock(process.port, "300m").await {

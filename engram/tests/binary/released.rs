@@ -11,7 +11,7 @@ mod store;
 
 use std::path::{Path, PathBuf};
 
-use crate::support::{TIMEOUT, command};
+use crate::support::*;
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 /// The only release whose folder holds just its public names and the data of a single member.
@@ -94,15 +94,7 @@ fn temporary_folder() -> tempfile::TempDir {
 
 /// Runs a program in a folder, expects success, and returns its standard output.
 async fn run_in(folder: &Path, program: &Path, args: &[&str]) -> String {
-    let output = command(program, args).current_dir(folder).output().await.expect("it runs");
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{} {args:?}: {error}", program.display());
-    String::from_utf8_lossy(&output.stdout).into_owned()
-}
-
-/// Repeats an attempt until it succeeds. Panics with its last error after the timeout.
-async fn eventually<T>(claim: &str, mut attempt: impl AsyncFnMut() -> anyhow::Result<T>) -> T {
-    let attempt = async || attempt().await.map_err(|error| format!("{error:#}"));
-    let result = rig::pause::until(claim, TIMEOUT, attempt).await;
-    result.unwrap_or_else(|error| panic!("{error}"))
+    let (code, out, error) = run_to_end(command(program, args).current_dir(folder)).await;
+    assert_eq!(code, 0, "{} {args:?}: {error}", program.display());
+    out
 }

@@ -6,7 +6,6 @@
 mod shapes;
 
 use std::path::Path;
-use std::sync::Arc;
 
 use futures::FutureExt as _;
 use http_body_util::{BodyExt as _, Full};
@@ -14,23 +13,17 @@ use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use kubernetes_harness::sides::TOKEN;
 use kubernetes_harness::webhook_server::{Reply, WebhookIdentity, WebhookServer};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
 use self::shapes::{CONFIG_MAPS, JSON, PODS, Request, YAML, create, list, pod};
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
+use crate::support::*;
 
 /// An API server with two worker threads, and the users `ann` and `joe`.
 struct MeasuredServer {
-    api: Process,
-    tls: TlsConnector,
-    _store: Process,
-    _folder: TempDir,
+    api: Server,
+    tls: ClientConfig,
+    _rig: Rig,
 }
 
 struct HttpReply {
@@ -41,47 +34,26 @@ struct HttpReply {
 
 impl MeasuredServer {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let (store_port, path) = (free_ports(), folder.path());
-        let store = Process::server(engram(), &["server"], &path.join("store"), store_port).await;
+        let rig = Rig::start().await;
         // The test webhook uses `TOKEN` to call back into the API server.
-        let tokens = format!("ann,ann,1\njoe,joe,2\n{TOKEN},ann,1\n");
-        std::fs::write(path.join("tokens"), tokens).expect("written");
+        rig.write("tokens", &format!("ann,ann,1\njoe,joe,2\n{TOKEN},ann,1\n"));
         // On one processor, the server starts its smallest number of threads.
-        let allowed = status_field("self", "Cpus_allowed_list");
-        let processor = allowed.split([',', '-']).next().expect("one processor");
-        let port = store_port + 100;
-        let args = [
-            "--cpu-list",
-            processor,
-            engram().to_str().expect("text"),
-            "apiserver",
-            "--bind-address=127.0.0.1",
-            "--disable-admission-plugins=ServiceAccount",
-            &format!("--etcd-servers=http://127.0.0.1:{store_port}"),
-            &format!("--secure-port={port}"),
-            &format!("--cert-dir={}", path.join("certs").display()),
-            &format!("--token-auth-file={}", path.join("tokens").display()),
-        ];
-        let child = command(Path::new("taskset"), &args).spawn().expect("taskset runs");
-        let api = Process::once_logged(child, port, "ready to serve").await;
-        let mut roots = RootCertStore::empty();
-        let authority = CertificateDer::from_pem_file(path.join("certs/ca.crt"));
-        roots.add(authority.expect("a certificate")).expect("a root");
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let config = ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("versions")
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        Self { api, tls: Arc::new(config).into(), _store: store, _folder: folder }
+        let status = rig.store.read_proc("status");
+        let (_, allowed) = status.split_once("Cpus_allowed_list:\t").expect("a list");
+        let processor = allowed.split([',', '-', '\n']).next().expect("one processor");
+        let flags = "--disable-admission-plugins=ServiceAccount --token-auth-file=tokens";
+        let mut taskset = command(Path::new("taskset"), &["--cpu-list", processor]);
+        taskset.arg(engram()).args(rig.apiserver_line(flags).split(' ')).current_dir(&rig.folder);
+        let child = taskset.spawn().expect("taskset runs");
+        let api = Server::once_logged(child, rig.port, "ready to serve").await;
+        let roots = load_roots(&rig.cert_dir()["ca.crt"]);
+        let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        Self { api, tls, _rig: rig }
     }
 
     async fn send(&self, user: &str, request: &Request) -> HttpReply {
-        let socket = TcpStream::connect(("127.0.0.1", self.api.port)).await.expect("it listens");
-        socket.set_nodelay(true).expect("an option of TCP");
-        let name = ServerName::try_from("localhost").expect("a name");
-        let socket = TokioIo::new(self.tls.connect(name, socket).await.expect("TLS"));
+        let socket = connect_tls(self.tls.clone(), "localhost", self.api.port).await;
+        let socket = TokioIo::new(socket.expect("TLS"));
         let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
             .max_headers(1000)
             .handshake(socket)
@@ -106,20 +78,11 @@ impl MeasuredServer {
         HttpReply { code: head.status.as_u16(), warning_bytes, text }
     }
 
-    fn pid(&self) -> String {
-        self.api.child.id().expect("it runs").to_string()
-    }
-
     fn cpu_ms(&self) -> u64 {
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("Linux");
+        let stat = self.api.read_proc("stat");
         // proc(5): fields 14 and 15 are the user and system time, in hundredths of a second.
         let fields = stat.rsplit_once(") ").expect("a name").1.split(' ').skip(11).take(2);
         fields.map(|ticks| 10 * ticks.parse::<u64>().expect("a number")).sum()
-    }
-
-    fn peak_memory_mib(&self) -> u64 {
-        let kib = status_field(&self.pid(), "VmHWM");
-        kib.trim_end_matches(" kB").parse::<u64>().expect("a number") / 1024
     }
 
     /// Sends the requests of a test case, and returns the CPU time of the last request.
@@ -132,7 +95,7 @@ impl MeasuredServer {
             assert!([200, 201, 409].contains(&code), "{name}: {code} {text:.500}");
         }
         let before_ms = self.cpu_ms();
-        let response = tokio::time::timeout(2 * TIMEOUT, self.send("ann", &last)).await;
+        let response = tokio::time::timeout(TIMEOUT, self.send("ann", &last)).await;
         let HttpReply { code, warning_bytes, text } = response.expect(name);
         assert!(shape.codes.contains(&code), "{name}: {code} {text:.500}");
         assert!(warning_bytes < 6000, "{name}: {warning_bytes} bytes of warnings");
@@ -141,19 +104,12 @@ impl MeasuredServer {
     }
 }
 
-fn status_field(pid: &str, name: &str) -> String {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("Linux");
-    let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
-    value.expect(name).trim().to_owned()
-}
-
 #[tokio::test]
 async fn cpu_time_grows_linearly_with_the_size_of_a_request() {
     let server = MeasuredServer::start().await;
     server.send("ann", &shapes::definition()).await;
     let widgets = Request::get(shapes::WIDGETS);
-    let served = async { while server.send("ann", &widgets).await.code != 200 {} };
-    tokio::time::timeout(TIMEOUT, served).await.expect("the definition is served");
+    wait_until("widgets are served", async || server.send("ann", &widgets).await.code == 200).await;
     let mut superlinear = Vec::new();
     let groups =
         [shapes::of_pods, shapes::of_other_kinds, shapes::of_definitions, shapes::of_changes];
@@ -188,14 +144,14 @@ async fn a_body_cannot_multiply_into_hundreds_of_megabytes() {
     );
     let definitions = shapes::definition().path + "?fieldValidation=Strict";
     let server = MeasuredServer::start().await;
-    let before_mib = server.peak_memory_mib();
+    let before_mib = server.api.peak_memory_mib();
     for (request, reason) in [
         (Request::new("POST", CONFIG_MAPS, YAML, anchors), "excessive aliasing"),
         (Request::new("POST", CONFIG_MAPS, JSON, wide), "more than 131072 objects"),
         (Request::new("POST", &definitions, JSON, long_path), "unknown field"),
     ] {
         let HttpReply { code, text, .. } = server.send("ann", &request).await;
-        let grown_mib = server.peak_memory_mib().saturating_sub(before_mib);
+        let grown_mib = server.api.peak_memory_mib().saturating_sub(before_mib);
         assert!(grown_mib < 256, "{reason}: {grown_mib} MiB");
         assert!(code == 400 && text.contains(reason), "{code} {text:.500}");
     }
@@ -212,7 +168,7 @@ async fn lists_and_deletions_decode_one_object_at_a_time() {
     for _ in 0..20 {
         assert_eq!(server.send("ann", &creation).await.code, 201);
     }
-    let before_mib = server.peak_memory_mib();
+    let before_mib = server.api.peak_memory_mib();
     for (method, query, accept) in [
         ("GET", "", TABLE),
         ("GET", "includeObject=Object", TABLE),
@@ -223,7 +179,7 @@ async fn lists_and_deletions_decode_one_object_at_a_time() {
         let request = Request::new(method, &format!("{REVISIONS}?{query}"), JSON, "");
         let reply = server.send("ann", &Request { accept, ..request }).await;
         assert_eq!(reply.text.matches("creationTimestamp").count(), 20, "{:.500}", reply.text);
-        let grown_mib = server.peak_memory_mib().saturating_sub(before_mib);
+        let grown_mib = server.api.peak_memory_mib().saturating_sub(before_mib);
         assert!(grown_mib < 150, "{method} {query} {accept}: {grown_mib} MiB");
     }
 }
@@ -232,7 +188,7 @@ async fn lists_and_deletions_decode_one_object_at_a_time() {
 async fn a_webhook_can_make_a_large_request_as_the_user_that_waits_for_it() {
     const WEBHOOKS: &str = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
     let server = MeasuredServer::start().await;
-    let identity = WebhookIdentity::new().expect("a certificate");
+    let identity = WebhookIdentity::generate();
     let webhook = WebhookServer::start(&identity).await.expect("a webhook");
     let large = json!({"metadata": {"name": "large"}, "data": {"a": "x".repeat(100_000)}});
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"],
@@ -258,7 +214,7 @@ async fn a_webhook_can_make_a_large_request_as_the_user_that_waits_for_it() {
             assert_eq!(reply.code, 200, "{}", reply.text);
         }
     };
-    tokio::time::timeout(2 * TIMEOUT, called).await.expect("the webhook is called");
+    in_time("the webhook is called", called).await;
 }
 
 #[tokio::test]
@@ -301,23 +257,6 @@ async fn large_requests_block_neither_health_checks_nor_other_users() {
 }
 
 #[tokio::test]
-async fn a_get_that_waits_for_a_revision_holds_no_budget() {
-    let server = MeasuredServer::start().await;
-    let large = json!({"metadata": {"name": "large"}, "data": {"a": "x".repeat(1_000_000)}});
-    let creation = Request::new("POST", CONFIG_MAPS, JSON, large.to_string());
-    assert_eq!(server.send("ann", &creation).await.code, 201);
-    let path = format!("{CONFIG_MAPS}/large");
-    assert_eq!(server.send("ann", &Request::get(&path)).await.code, 200);
-    // Each request waits for three seconds. If they held a budget and ran three at a time, they
-    // would not finish within their timeout.
-    let path = format!("{path}?resourceVersion=99999999&timeout=10s");
-    let get = Request { accept: YAML, ..Request::get(&path) };
-    for reply in futures::future::join_all((0..15).map(|_| server.send("ann", &get))).await {
-        assert!(reply.text.contains("Too large resource version"), "{}", reply.text);
-    }
-}
-
-#[tokio::test]
 async fn extreme_timeouts_and_times_cause_no_server_error() {
     let server = MeasuredServer::start().await;
     let path = format!("{CONFIG_MAPS}?watch=1&allowWatchBookmarks=1&timeoutSeconds={}", i64::MAX);
@@ -332,5 +271,26 @@ async fn extreme_timeouts_and_times_cause_no_server_error() {
         let response =
             server.send("ann", &create("/api/v1/namespaces/default/events", &event)).await;
         assert_eq!(response.code, code, "{time}: {}", response.text);
+    }
+}
+
+mod alone {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_get_that_waits_for_a_revision_holds_no_budget() {
+        let server = MeasuredServer::start().await;
+        let large = json!({"metadata": {"name": "large"}, "data": {"a": "x".repeat(1_000_000)}});
+        let creation = Request::new("POST", CONFIG_MAPS, JSON, large.to_string());
+        assert_eq!(server.send("ann", &creation).await.code, 201);
+        let path = format!("{CONFIG_MAPS}/large");
+        assert_eq!(server.send("ann", &Request::get(&path)).await.code, 200);
+        // Each request waits for three seconds. If they held a budget and ran three at a time, they
+        // would not finish within their timeout.
+        let path = format!("{path}?resourceVersion=99999999&timeout=10s");
+        let get = Request { accept: YAML, ..Request::get(&path) };
+        for reply in futures::future::join_all((0..15).map(|_| server.send("ann", &get))).await {
+            assert!(reply.text.contains("Too large resource version"), "{}", reply.text);
+        }
     }
 }

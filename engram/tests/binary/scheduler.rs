@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, command, engram, free_ports, run};
+use crate::support::*;
 
 const CONFIG: &str = "
 apiVersion: kubescheduler.config.k8s.io/v1
@@ -45,24 +44,14 @@ const TAINT: &str = "{apiVersion: resource.k8s.io/v1, kind: DeviceTaintRule, met
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn the_scheduler_calls_extenders_preempts_and_reserves_under_its_own_account() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = free_ports();
-    let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-    let flags = ["--authorization-mode=Node,RBAC".to_owned()];
-    let api = ApiServer::start_with(folder.path(), "api", port, port + 100, &flags).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("--authorization-mode=Node,RBAC").await;
     let (url, bindings) = extender().await;
     let config = CONFIG.replace("URL", &format!("{url:?}"));
-    std::fs::write(folder.path().join("config"), config).expect("written");
-    let file = |flag: &str, name: &str| format!("--{flag}={}", folder.path().join(name).display());
-    let args = [
-        "controllers",
-        "--use-service-account-credentials",
-        &file("kubeconfig", "api/controllers.kubeconfig"),
-        &file("scheduler-config", "config"),
-    ];
-    let child = command(engram(), &args).spawn().expect("it starts");
-    let _controllers = Process::once_logged(child, port, "leading").await;
+    rig.write("config", &config);
+    let flags = "--use-service-account-credentials --kubeconfig=pki/controllers.kubeconfig \
+                 --scheduler-config=config";
+    let _controllers = rig.controllers(flags, "leading").await;
     kubectl.until("get serviceaccounts -o name", "default").await;
     apply(&kubectl, OBJECTS).await;
     // Once all three nodes are rejected for lack of CPU, the scheduler is known to see them as
@@ -101,11 +90,6 @@ async fn an_invalid_scheduler_configuration_fails_at_startup() {
     let flag = format!("--scheduler-config={}", file.path().display());
     let (code, _, error) = run(&["controllers", &flag]).await;
     assert!(code == 1 && error.contains("extenders[0].urlPrefix"), "{error}");
-}
-
-pub(crate) async fn apply(kubectl: &Kubectl, manifest: &str) {
-    let (code, text) = kubectl.apply(manifest).await;
-    assert_eq!(code, 0, "{text}");
 }
 
 pub(crate) async fn pod(kubectl: &Kubectl, name: &str, limits: &str, spec: &str) {

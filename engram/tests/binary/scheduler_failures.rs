@@ -5,8 +5,8 @@ use serde_json::json;
 use tokio::sync::Semaphore;
 
 use crate::controllers_failures::{Proxied, ProxyFault};
-use crate::kubernetes::Kubectl;
-use crate::scheduler::{apply, pod};
+use crate::scheduler::pod;
+use crate::support::*;
 
 const FLAGS: &[&str] = &["--controllers=scheduler", "--leader-elect-lease-duration=120s"];
 

@@ -5,9 +5,7 @@ use std::process::Stdio;
 use rustix::process::Signal;
 
 use crate::cluster::rig::{TestServer, start_cluster};
-use crate::config::plain_http;
-use crate::shell::Shell;
-use crate::support::{TIMEOUT, free_ports};
+use crate::support::*;
 
 fn read_process_file(child: &tokio::process::Child, name: &str) -> String {
     let path = format!("/proc/{}/{name}", child.id().expect("it runs"));
@@ -86,7 +84,7 @@ async fn node_moves_its_token_out_of_its_arguments() {
         shell.command(&format!("node --join https://{address} --token {token} {others}"));
     let node = command.stderr(Stdio::inherit()).spawn().expect("it starts");
     // A node connects only if it has a token, and then waits for this listener's response.
-    let _connection = tokio::time::timeout(TIMEOUT, server.accept()).await.expect("it connects");
+    let _connection = in_time("it connects", server.accept()).await;
     let line = read_process_file(&node, "cmdline");
     assert!(line.contains(others) && !line.contains(token), "{line}");
 }

@@ -5,26 +5,25 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::support::{Process, command, engram, free_ports, run};
 use futures::stream::{self, StreamExt as _};
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
 use tokio::sync::Mutex;
 
-const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
+use crate::support::*;
 
 #[tokio::test]
 async fn acknowledged_writes_survive_a_kill() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let mut server = Process::server(engram(), &["server"], folder.path(), port).await;
+    let mut server = start_member(folder.path(), port, "").await;
     for at in 0..100 {
         server.put(&format!("k{at}"), &at.to_string()).await;
     }
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 1000 };
     server.lease().await.lease_grant(grant).await.expect("granted");
     server.kill().await;
-    let server = Process::server(engram(), &["server"], folder.path(), port).await;
+    let server = start_member(folder.path(), port, "").await;
     for at in 0..100 {
         assert_eq!(server.get(&format!("k{at}")).await, Some(at.to_string()));
     }
@@ -43,47 +42,6 @@ async fn acknowledged_writes_survive_a_kill() {
 }
 
 #[tokio::test]
-async fn a_stop_under_load_loses_nothing_and_is_quick() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let port = free_ports();
-    let mut server = Process::server(engram(), &["server"], folder.path(), port).await;
-    let acknowledged: Arc<Mutex<BTreeMap<String, u64>>> = Arc::default();
-    let mut writers = Vec::new();
-    for writer in 0..8 {
-        let (mut kv, acknowledged) = (server.kv().await, Arc::clone(&acknowledged));
-        writers.push(tokio::spawn(async move {
-            for at in 0u64.. {
-                let key = format!("w{writer}");
-                let request = pb::PutRequest {
-                    key: key.clone().into(),
-                    value: at.to_string().into(),
-                    ..Default::default()
-                };
-                if kv.put(request).await.is_err() {
-                    return;
-                }
-                acknowledged.lock().await.insert(key, at);
-            }
-        }));
-    }
-    let mut pause = tokio::time::interval(Duration::from_millis(5));
-    while acknowledged.lock().await.len() < 8 {
-        pause.tick().await;
-    }
-    let (status, took) = server.stop(Signal::TERM).await;
-    assert!(status.success(), "{status}");
-    assert!(took < EXIT_TIMEOUT, "{took:?}");
-    for writer in writers {
-        writer.await.expect("it ends with the server");
-    }
-    let server = Process::server(engram(), &["server"], folder.path(), port).await;
-    for (key, at) in acknowledged.lock().await.iter() {
-        let found: u64 = server.get(key).await.expect("there").parse().expect("a number");
-        assert!(found >= *at, "{key}: {found} < {at}");
-    }
-}
-
-#[tokio::test]
 async fn the_binary_behaves_as_etcd_when_invoked_as_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let etcd = folder.path().join("etcd");
@@ -92,8 +50,8 @@ async fn the_binary_behaves_as_etcd_when_invoked_as_etcd() {
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(text.lines().next(), Some("etcd Version: 3.7.3"));
     let data_dir = folder.path().join("data");
-    let server =
-        Process::server(&etcd, &["--snapshot-count", "10000"], &data_dir, free_ports()).await;
+    let spec = MemberSpec::single(&data_dir, free_ports()).with("--snapshot-count 10000");
+    let server = spec.start(&etcd).await;
     server.put("a", "1").await;
     assert!(data_dir.join("member").is_dir());
 }
@@ -128,14 +86,22 @@ async fn version_and_help_are_printed() {
 }
 
 #[tokio::test]
+async fn help_with_a_command_prints_the_help_of_that_command() {
+    for command in ["cluster", "server", "apiserver", "ctl", "man"] {
+        assert_eq!(run(&["help", command]).await, run(&[command, "--help"]).await, "{command}");
+    }
+}
+
+#[tokio::test]
 async fn a_restarted_member_ignores_bootstrap_flags_and_keeps_its_identity_and_data() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let mut server = Process::server(engram(), &["server"], folder.path(), port).await;
+    let mut spec = MemberSpec::new(folder.path(), "default", port, port + 1);
+    let mut server = spec.clone().into_founder().start(engram()).await;
     server.put("a", "1").await;
     let before = server.ids().await;
-    let (client, peer) =
-        (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
+    spec.name.clear();
+    spec.peer_url.clear();
     for bootstrap_flags in [
         &[][..],
         &["--name=new"],
@@ -146,18 +112,53 @@ async fn a_restarted_member_ignores_bootstrap_flags_and_keeps_its_identity_and_d
         &["--discovery-srv=example.com"],
     ] {
         server.stop(Signal::TERM).await;
-        let usual = [
-            format!("--data-dir={}", folder.path().display()),
-            format!("--listen-client-urls={client}"),
-            format!("--advertise-client-urls={client}"),
-            format!("--listen-peer-urls={peer}"),
-        ];
-        let usual = usual.iter().map(String::as_str);
-        let args: Vec<&str> =
-            ["server"].into_iter().chain(usual).chain(bootstrap_flags.to_vec()).collect();
-        let child = command(engram(), &args).spawn().expect("it starts");
-        server = Process::once_logged(child, port, "ready to serve client requests").await;
+        let child = spec.command(engram()).args(bootstrap_flags).spawn().expect("it starts");
+        server = Server::once_logged(child, port, READY).await;
         assert_eq!(server.ids().await, before, "{bootstrap_flags:?}");
         assert_eq!(server.get("a").await.as_deref(), Some("1"), "{bootstrap_flags:?}");
+    }
+}
+
+mod alone {
+    use super::*;
+
+    const EXIT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+    #[tokio::test]
+    async fn a_stop_under_load_loses_nothing_and_is_quick() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let port = free_ports();
+        let mut server = start_member(folder.path(), port, "").await;
+        let acknowledged: Arc<Mutex<BTreeMap<String, u64>>> = Arc::default();
+        let mut writers = Vec::new();
+        for writer in 0..8 {
+            let (mut kv, acknowledged) = (server.kv().await, Arc::clone(&acknowledged));
+            writers.push(tokio::spawn(async move {
+                for at in 0u64.. {
+                    let key = format!("w{writer}");
+                    let request = pb::PutRequest {
+                        key: key.clone().into(),
+                        value: at.to_string().into(),
+                        ..Default::default()
+                    };
+                    if kv.put(request).await.is_err() {
+                        return;
+                    }
+                    acknowledged.lock().await.insert(key, at);
+                }
+            }));
+        }
+        wait_until("all writers", async || acknowledged.lock().await.len() == 8).await;
+        let (status, took) = server.stop(Signal::TERM).await;
+        assert!(status.success(), "{status}");
+        assert!(took < EXIT_TIMEOUT, "{took:?}");
+        for writer in writers {
+            writer.await.expect("it ends with the server");
+        }
+        let server = start_member(folder.path(), port, "").await;
+        for (key, at) in acknowledged.lock().await.iter() {
+            let found: u64 = server.get(key).await.expect("there").parse().expect("a number");
+            assert!(found >= *at, "{key}: {found} < {at}");
+        }
     }
 }

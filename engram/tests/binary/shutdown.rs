@@ -9,14 +9,13 @@ use std::process::Stdio;
 use proto::etcdserverpb as pb;
 use rustix::process::Signal;
 
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
-use crate::tls::{engram_server, flags, started};
+use crate::support::*;
 
 /// Starts a member with SIGHUP at its default, as under a terminal, or ignored, as under `nohup`.
-async fn with_hang_up(option: &str, data_dir: &Path, port: u16) -> Process {
-    let mut args = vec![option.to_owned(), engram().display().to_string(), "server".to_owned()];
-    args.extend(flags(data_dir, "http", port, ""));
-    started(Path::new("/usr/bin/env"), args, port).await
+async fn with_hang_up(option: &str, data_dir: &Path, port: u16) -> Server {
+    let mut env = command(Path::new("/usr/bin/env"), &[option]);
+    env.arg(engram()).arg("server").args(MemberSpec::single(data_dir, port).flags());
+    Server::once_logged(env.spawn().expect("it starts"), port, READY).await
 }
 
 #[tokio::test]
@@ -39,28 +38,23 @@ async fn member_survives_the_signals_that_go_programs_ignore() {
 }
 
 /// Starts a member whose log goes to `stderr`, and waits until it accepts connections.
-async fn with_log_to(stderr: Stdio, data_dir: &Path) -> Process {
+async fn with_log_to(stderr: Stdio, data_dir: &Path) -> Server {
     let port = free_ports();
-    let mut args = flags(data_dir, "http", port, "");
-    args.insert(0, "server".to_owned());
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let child = command(engram(), &args).stderr(stderr).spawn().expect("it starts");
-    let mut process = Process { child, port };
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    let mut pause = tokio::time::interval(std::time::Duration::from_millis(20));
+    let mut command = MemberSpec::single(data_dir, port).command(engram());
+    let child = command.stderr(stderr).spawn().expect("it starts");
+    let mut process = Server { child, port };
+    let mut backoff = Backoff::start();
     while tokio::net::TcpStream::connect(("127.0.0.1", port)).await.is_err() {
         let ended = process.child.try_wait().expect("its status is readable");
         assert!(ended.is_none(), "it ended: {ended:?}");
-        assert!(std::time::Instant::now() < deadline, "it does not serve");
-        pause.tick().await;
+        backoff.pause("it does not serve").await;
     }
     process
 }
 
 /// Makes a member write log lines, and checks that it keeps serving and then stops cleanly.
-async fn assert_survives_logging(process: &mut Process) {
-    let mut maintenance =
-        services::etcdserverpb::maintenance_client::MaintenanceClient::new(process.channel().await);
+async fn assert_survives_logging(process: &mut Server) {
+    let mut maintenance = process.maintenance().await;
     for _ in 0..3 {
         process.put("a", "1").await;
         maintenance.defragment(pb::DefragmentRequest {}).await.expect("done");
@@ -84,7 +78,7 @@ async fn member_keeps_serving_when_its_log_cannot_be_written() {
     assert_survives_logging(&mut process).await;
 }
 
-async fn time_left(process: &Process, id: i64) -> i64 {
+async fn time_left(process: &Server, id: i64) -> i64 {
     let request = pb::LeaseTimeToLiveRequest { id, keys: false };
     let response = process.lease().await.lease_time_to_live(request).await;
     response.expect("a response").into_inner().ttl
@@ -94,15 +88,12 @@ async fn time_left(process: &Process, id: i64) -> i64 {
 async fn lease_keeps_its_remaining_ttl_after_a_restart() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let mut process = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    let mut process = start_member(folder.path(), port, "").await;
     let grant = pb::LeaseGrantRequest { id: 7, ttl: 30 };
     process.lease().await.lease_grant(grant).await.expect("granted");
-    let mut pause = tokio::time::interval(std::time::Duration::from_millis(100));
-    while time_left(&process, 7).await > 25 {
-        pause.tick().await;
-    }
+    wait_until("five seconds pass", async || time_left(&process, 7).await <= 25).await;
     process.stop(Signal::TERM).await;
-    let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    let process = start_member(folder.path(), port, "").await;
     // A second is added for the time in which no client could renew the lease.
     let left = time_left(&process, 7).await;
     assert!((1..=26).contains(&left), "{left} of 30 seconds");

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use rcgen::{CertificateParams, DnType, KeyPair};
+use rcgen::KeyPair;
+use rig::x509::signing_request;
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 /// Creates a CertificateSigningRequest, and returns kubectl's exit code and output. The private key
 /// is left in the folder.
@@ -15,21 +15,9 @@ async fn request_certificate(
     object: &str,
     [group, name, signer]: [&str; 3],
 ) -> (i32, String) {
-    let mut params = CertificateParams::new(Vec::new()).expect("no names");
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, group);
-    params.distinguished_name.push(DnType::CommonName, name);
     let key = KeyPair::generate().expect("made");
-    let request = params.serialize_request(&key).expect("signed").pem().expect("a text");
-    let file = |end: &str| folder.join(format!("{object}.{end}"));
-    std::fs::write(file("key"), key.serialize_pem()).expect("written");
-    std::fs::write(file("csr"), request).expect("written");
-    // Use kubectl to encode the file in base64, as the API requires.
-    let encode = format!(
-        "create secret generic x --dry-run=client --from-file=x={} -o jsonpath={{.data.x}}",
-        file("csr").display()
-    );
-    let request = kubectl.ok(&encode).await;
+    std::fs::write(folder.join(format!("{object}.key")), key.serialize_pem()).expect("written");
+    let request = to_base64(&signing_request(group, name, &[], &key));
     let manifest = format!(
         "{{apiVersion: certificates.k8s.io/v1, kind: CertificateSigningRequest, metadata: {{name: \
          {object}}}, spec: {{request: {request}, signerName: kubernetes.io/{signer}, \
@@ -41,9 +29,7 @@ async fn request_certificate(
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn an_approved_signing_request_yields_a_working_client_certificate() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "0"]).await;
     let joe = ["dev", "joe", "kube-apiserver-client"];
     let (code, text) = request_certificate(&kubectl, folder.path(), "joe", joe).await;
     assert_eq!(code, 0, "{text}");
@@ -67,9 +53,7 @@ async fn an_approved_signing_request_yields_a_working_client_certificate() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn a_signing_request_cannot_obtain_the_system_masters_group() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "0"]).await;
     let root = ["system:masters", "joe", "kube-apiserver-client"];
     let (code, text) = request_certificate(&kubectl, folder.path(), "root", root).await;
     assert_ne!(code, 0, "{text}");

@@ -1,7 +1,6 @@
 //! Tests simulated nodes with kubectl: failing pods, resizes, metrics and node groups.
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 const SMALL_NODE: &str = "
 apiVersion: v1
@@ -11,10 +10,8 @@ status: {allocatable: {cpu: '2'}}
 ";
 
 /// Starts a cluster with one node that has two CPUs.
-async fn start() -> (Kubectl, (Process, tempfile::TempDir)) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+async fn start() -> (Kubectl, (Server, tempfile::TempDir)) {
+    let (folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "0"]).await;
     assert_eq!(kubectl.apply(SMALL_NODE).await.0, 0);
     kubectl.until("get node small", " Ready").await;
     kubectl

@@ -16,8 +16,8 @@ use tonic::{Request, Response};
 use tonic_prost::ProstCodec;
 use wire::{AttributeValue, ExportRequest, ExportResponse, KeyValue, Span};
 
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
-use crate::tls::{etcdctl, flags};
+use crate::support::*;
+use crate::tls::etcdctl;
 
 /// The message definitions with which Engram encodes spans. etcd's spans are decoded with them too,
 /// so a wrong field number would be noticed.
@@ -91,19 +91,11 @@ async fn collector() -> (u16, mpsc::UnboundedReceiver<CollectedSpan>) {
 }
 
 /// Starts a member with tracing enabled.
-async fn traced(
-    program: &Path,
-    first: Option<&str>,
-    folder: &Path,
-    port: u16,
-    more: &str,
-) -> Process {
+async fn traced(program: &Path, folder: &Path, port: u16, more: &str) -> Server {
     let more = format!("--enable-distributed-tracing {more}");
-    let args = flags(folder, "http", port, &more);
-    let args: Vec<&str> = first.into_iter().chain(args.iter().map(String::as_str)).collect();
-    let mut command = command(program, &args);
+    let mut command = MemberSpec::single(folder, port).with(&more).command(program);
     let child = command.env("OTEL_BSP_SCHEDULE_DELAY", "100").spawn().expect("it starts");
-    Process::once_logged(child, port, "ready to serve client requests").await
+    Server::once_logged(child, port, READY).await
 }
 
 /// The contents of a call's span, without the values that differ from run to run.
@@ -146,7 +138,7 @@ fn summarize(span: Span, port: u16) -> SpanSummary {
 
 /// Sends a put with a `traceparent` header, which marks the caller's trace as sampled or not
 /// sampled.
-async fn put_within(process: &Process, key: &str, traceparent: &'static str) {
+async fn put_within(process: &Server, key: &str, traceparent: &'static str) {
     let key = key.to_owned().into();
     let mut request = Request::new(pb::PutRequest { key, ..Default::default() });
     request.metadata_mut().insert("traceparent", MetadataValue::from_static(traceparent));
@@ -200,8 +192,8 @@ async fn a_collector_receives_the_same_call_spans_as_from_etcd() {
     let (own_folder, upstream_folder) = (folder.path().join("own"), folder.path().join("upstream"));
     let etcd = peers.join("etcd");
     let members = tokio::join!(
-        traced(engram(), Some("server"), &own_folder, own, &own_more),
-        traced(&etcd, None, &upstream_folder, upstream, &upstream_more)
+        traced(engram(), &own_folder, own, &own_more),
+        traced(&etcd, &upstream_folder, upstream, &upstream_more)
     );
     for process in [&members.0, &members.1] {
         for (line, code) in [
@@ -238,58 +230,59 @@ async fn without_a_sampling_rate_only_calls_sampled_by_the_caller_are_exported()
     let (port, mut received) = collector().await;
     let more = format!("--distributed-tracing-address 127.0.0.1:{port}");
     let own = free_ports();
-    let process = traced(engram(), Some("server"), folder.path(), own, &more).await;
+    let process = traced(engram(), folder.path(), own, &more).await;
     for _ in 0..20 {
         process.put("a", "1").await;
     }
     put_within(&process, "b", UNWANTED).await;
     put_within(&process, "c", CALLER).await;
-    let (resource, _, span) = tokio::time::timeout(TIMEOUT, received.recv())
-        .await
-        .expect("in time")
-        .expect("exported spans");
+    let (resource, _, span) = in_time("a response", received.recv()).await.expect("exported spans");
     assert_eq!(resource, BTreeMap::from([("service.name".to_owned(), "etcd".to_owned())]));
     assert_eq!(span.trace_id, CALLERS_TRACE);
     assert!(received.try_recv().is_err(), "no other span is sent");
 }
 
-/// Checks that requests stay fast and that the member stops in time with this collector.
-async fn assert_unaffected_by_collector(folder: &Path, collector: &str) {
-    std::fs::create_dir_all(folder).expect("a folder");
-    let more = format!(
-        "--distributed-tracing-sampling-rate 1000000 --distributed-tracing-address {collector}"
-    );
-    let port = free_ports();
-    let log = folder.join("log");
-    let more = format!("{more} --log-outputs stderr,{}", log.display());
-    let mut process = traced(engram(), Some("server"), &folder.join("data"), port, &more).await;
-    let mut kv = process.kv().await;
-    let mut slowest = Duration::ZERO;
-    // Send more requests than the span queue holds.
-    for _ in 0..3000 {
-        let began = Instant::now();
-        let request =
-            pb::RangeRequest { key: "a".into(), serializable: true, ..Default::default() };
-        kv.range(request).await.expect("a response");
-        slowest = slowest.max(began.elapsed());
-    }
-    assert!(slowest < Duration::from_secs(5), "{slowest:?}: a collector's deadline is 10 s");
-    let (status, took) = process.stop(Signal::TERM).await;
-    assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
-    let log_text = std::fs::read_to_string(&log).expect("a log");
-    let complaints = log_text.matches("spans cannot be sent to the collector").count();
-    assert!(complaints <= 1, "logged once, not {complaints} times");
-}
+mod alone {
+    use super::*;
 
-#[tokio::test]
-async fn an_unreachable_or_silent_collector_delays_neither_requests_nor_shutdown() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let away = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let text =
-        |listener: &tokio::net::TcpListener| listener.local_addr().expect("bound").to_string();
-    let (silent_at, away_at) = (text(&silent), text(&away));
-    drop(away);
-    assert_unaffected_by_collector(&folder.path().join("silent"), &silent_at).await;
-    assert_unaffected_by_collector(&folder.path().join("away"), &away_at).await;
+    /// Checks that requests stay fast and that the member stops in time with this collector.
+    async fn assert_unaffected_by_collector(folder: &Path, collector: &str) {
+        std::fs::create_dir_all(folder).expect("a folder");
+        let more = format!(
+            "--distributed-tracing-sampling-rate 1000000 --distributed-tracing-address {collector}"
+        );
+        let port = free_ports();
+        let log = folder.join("log");
+        let more = format!("{more} --log-outputs stderr,{}", log.display());
+        let mut process = traced(engram(), &folder.join("data"), port, &more).await;
+        let mut kv = process.kv().await;
+        let mut slowest = Duration::ZERO;
+        // Send more requests than the span queue holds.
+        for _ in 0..3000 {
+            let began = Instant::now();
+            let request =
+                pb::RangeRequest { key: "a".into(), serializable: true, ..Default::default() };
+            kv.range(request).await.expect("a response");
+            slowest = slowest.max(began.elapsed());
+        }
+        assert!(slowest < Duration::from_secs(5), "{slowest:?}: a collector's deadline is 10 s");
+        let (status, took) = process.stop(Signal::TERM).await;
+        assert!(status.success() && took < Duration::from_secs(5), "{status} after {took:?}");
+        let log_text = std::fs::read_to_string(&log).expect("a log");
+        let complaints = log_text.matches("spans cannot be sent to the collector").count();
+        assert!(complaints <= 1, "logged once, not {complaints} times");
+    }
+
+    #[tokio::test]
+    async fn an_unreachable_or_silent_collector_delays_neither_requests_nor_shutdown() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let silent_at = silent.local_addr().expect("bound").to_string();
+        let away_at = format!("127.0.0.1:{}", free_ports());
+        let [one, other] = ["silent", "away"].map(|name| folder.path().join(name));
+        tokio::join!(
+            assert_unaffected_by_collector(&one, &silent_at),
+            assert_unaffected_by_collector(&other, &away_at)
+        );
+    }
 }

@@ -9,13 +9,15 @@ use rustix::process::Signal;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use tokio::net::TcpStream;
 
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
-use crate::tls::{engram_server, etcdctl, flags};
+use crate::support::*;
+use crate::tls::etcdctl;
 
-async fn from_file(folder: &Path, text: impl AsRef<[u8]>, port: u16) -> Process {
+async fn from_file(folder: &Path, text: impl AsRef<[u8]>, port: u16) -> Server {
     let file = folder.join("etcd.yml");
     std::fs::write(&file, text).expect("written");
-    engram_server(vec![format!("--config-file={}", file.display())], port).await
+    let child =
+        command(engram(), &["server", &format!("--config-file={}", file.display())]).spawn();
+    Server::once_logged(child.expect("it starts"), port, READY).await
 }
 
 /// Returns etcd's sample configuration (`etcd.conf.yml.sample`), with the test's folder and ports
@@ -59,13 +61,6 @@ async fn the_etcd_sample_config_works_in_utf8_and_utf16() {
     assert_eq!(process.get("a").await.as_deref(), Some("1"));
 }
 
-/// Returns the quota that a member reports, in bytes.
-async fn quota(process: &Process) -> i64 {
-    let mut client =
-        services::etcdserverpb::maintenance_client::MaintenanceClient::new(process.channel().await);
-    client.status(pb::StatusRequest {}).await.expect("a response").into_inner().db_size_quota
-}
-
 #[tokio::test]
 async fn numbers_are_accepted_in_scientific_hex_and_underscore_notation() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -80,15 +75,13 @@ async fn numbers_are_accepted_in_scientific_hex_and_underscore_notation() {
         ("parted", "3_000_000_000", 3_000_000_000),
     ] {
         let mut process = from_file(folder.path(), file(name, number), port).await;
-        assert_eq!(quota(&process).await, bytes, "{number} in a file");
+        assert_eq!(process.status().await.db_size_quota, bytes, "{number} in a file");
         process.stop(Signal::TERM).await;
     }
     for (number, bytes) in [("0x80000000", 0x8000_0000), ("3_000_000_000", 3_000_000_000)] {
-        let more = format!("--quota-backend-bytes={number} --log-level=WARNING");
-        let data_dir = folder.path().join(number);
-        let args = flags(&data_dir, "http", port, &more.replace("WARNING", "INFO"));
-        let mut process = engram_server(args, port).await;
-        assert_eq!(quota(&process).await, bytes, "{number} as a flag");
+        let more = format!("--quota-backend-bytes={number} --log-level=INFO");
+        let mut process = start_member(&folder.path().join(number), port, &more).await;
+        assert_eq!(process.status().await.db_size_quota, bytes, "{number} as a flag");
         process.stop(Signal::TERM).await;
     }
 }
@@ -97,7 +90,7 @@ async fn numbers_are_accepted_in_scientific_hex_and_underscore_notation() {
 async fn a_member_whose_peer_url_was_moved_starts_with_its_old_flags() {
     let folder = tempfile::tempdir().expect("a folder");
     let (port, new) = (free_ports(), free_ports());
-    let mut process = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    let mut process = start_member(folder.path(), port, "").await;
     process.put("a", "1").await;
     let id = process.ids().await.1;
     let moved = format!("http://127.0.0.1:{}", new + 1);
@@ -107,11 +100,8 @@ async fn a_member_whose_peer_url_was_moved_starts_with_its_old_flags() {
     process.stop(Signal::TERM).await;
     // Follow the documented procedure: change the peer URL flags, and leave all other flags as they
     // were.
-    let mut args = flags(folder.path(), "http", port, "");
-    for word in ["--listen-peer-urls", "--initial-advertise-peer-urls"] {
-        args.extend([word.to_owned(), moved.clone()]);
-    }
-    let process = engram_server(args, port).await;
+    let process =
+        MemberSpec::single(folder.path(), port).with_peer_url(&moved).start(engram()).await;
     assert_eq!(process.get("a").await.as_deref(), Some("1"));
     let mut members = ClusterClient::new(process.channel().await);
     let list = members.member_list(pb::MemberListRequest { linearizable: true }).await;
@@ -119,16 +109,12 @@ async fn a_member_whose_peer_url_was_moved_starts_with_its_old_flags() {
     assert_eq!(list[0].peer_urls, [moved]);
 }
 
-async fn start_on_all_addresses(folder: &Path) -> Process {
+async fn start_on_all_addresses(folder: &Path) -> Server {
     let port = free_ports();
-    let args = [
-        "--name=n".to_owned(),
-        format!("--data-dir={}", folder.display()),
-        format!("--listen-client-urls=http://0.0.0.0:{port}"),
-        format!("--advertise-client-urls=http://127.0.0.1:{port}"),
-        format!("--listen-peer-urls=http://0.0.0.0:{}", port + 1),
-    ];
-    engram_server(args.to_vec(), port).await
+    let mut spec = MemberSpec::new(folder, "n", port, port + 1);
+    spec.listen_peer_url = format!("http://0.0.0.0:{}", port + 1);
+    spec.peer_url.clear();
+    spec.with(&format!("--listen-client-urls=http://0.0.0.0:{port}")).start(engram()).await
 }
 
 #[tokio::test]
@@ -167,16 +153,11 @@ fn has_keepalive(port: u16) -> bool {
 async fn idle_client_connections_use_tcp_keepalive_like_etcd() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    let process = start_member(folder.path(), port, "").await;
     process.put("a", "1").await;
     let _idle = process.channel().await;
-    let deadline = std::time::Instant::now() + TIMEOUT;
-    let mut pause = tokio::time::interval(std::time::Duration::from_millis(20));
     // Retry, because a different timer runs while sent bytes are unacknowledged.
-    while !has_keepalive(port) {
-        assert!(std::time::Instant::now() < deadline, "no probes");
-        pause.tick().await;
-    }
+    wait_until("keepalive probes", async || has_keepalive(port)).await;
 }
 
 #[tokio::test]
@@ -186,12 +167,9 @@ async fn systemd_is_notified_when_the_member_is_ready() {
     let socket = UnixDatagram::bind(&path).expect("bound");
     socket.set_read_timeout(Some(TIMEOUT)).expect("set");
     let port = free_ports();
-    let mut args = flags(&folder.path().join("data"), "http", port, "");
-    args.insert(0, "server".to_owned());
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let mut command = command(engram(), &args);
+    let mut command = MemberSpec::single(&folder.path().join("data"), port).command(engram());
     let child = command.env("NOTIFY_SOCKET", &path).spawn().expect("it starts");
-    let process = Process::once_logged(child, port, "successfully notified init daemon").await;
+    let process = Server::once_logged(child, port, "successfully notified init daemon").await;
     let mut word = [0; 64];
     let length = socket.recv(&mut word).expect("a notification");
     assert_eq!(&word[..length], b"READY=1");
@@ -204,7 +182,7 @@ async fn systemd_is_notified_when_the_member_is_ready() {
 async fn invoked_as_etcdctl_or_etcdutl_the_binary_prints_the_same_output() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let process = engram_server(flags(&folder.path().join("data"), "http", port, ""), port).await;
+    let process = start_member(&folder.path().join("data"), port, "").await;
     process.put("a", "1").await;
     let own = folder.path().join("bin");
     std::fs::create_dir(&own).expect("made");

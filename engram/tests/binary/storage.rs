@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use api_storage::cache::{Cache, ListQuery, ObjectShape, WatchEvent, WatchQuery, Watcher};
 use api_storage::storage::{
@@ -11,7 +11,7 @@ use api_storage::storage::{
 };
 
 use crate::quorum::{leader, quorum};
-use crate::support::{Process, TIMEOUT, engram, free_ports};
+use crate::support::*;
 
 fn storage(ports: &[u16]) -> Arc<EtcdStorage> {
     let endpoints: Vec<String> =
@@ -28,8 +28,7 @@ fn cache(storage: &Arc<EtcdStorage>) -> Arc<Cache> {
 
 #[tokio::test]
 async fn the_store_passes_the_storage_suite() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let server = Process::server(engram(), &["server"], folder.path(), free_ports()).await;
+    let (_folder, server) = new_member("").await;
     suite::run(storage(&[server.port])).await;
 }
 
@@ -37,7 +36,7 @@ async fn the_store_passes_the_storage_suite() {
 async fn create(storage: &EtcdStorage, key: &str) -> Revision {
     let name = key.rsplit('/').next().unwrap_or(key);
     let value = format!(r#"{{"kind":"Thing","metadata":{{"name":"{name}"}}}}"#);
-    let end = Instant::now() + TIMEOUT;
+    let mut backoff = Backoff::start();
     loop {
         match storage.create(key, value.clone().into(), None).await {
             Ok(WriteOutcome::Done { revision }) => return revision,
@@ -48,12 +47,12 @@ async fn create(storage: &EtcdStorage, key: &str) -> Revision {
             }
             other => panic!("{other:?}"),
         }
-        assert!(Instant::now() < end, "{key} was not written in time");
+        backoff.pause(&format!("{key} is not written")).await;
     }
 }
 
 async fn added(watcher: &mut Watcher) -> (String, Revision) {
-    match tokio::time::timeout(TIMEOUT, watcher.next()).await.expect("an event in time") {
+    match in_time("an event in time", watcher.next()).await {
         Some(WatchEvent::Added(created)) => {
             (created.object().name().to_owned(), created.object().revision())
         }
@@ -85,13 +84,7 @@ async fn caches_on_three_members_stay_consistent_when_the_leader_is_killed() {
         let revision = create(&storages[number % 3], &format!("/things/a/{name}")).await;
         written.push((name, revision));
         let reader = &caches[(number + 1) % 3];
-        let end = Instant::now() + TIMEOUT;
-        let listed = loop {
-            match reader.list(ListQuery::default()).await {
-                Ok(listed) => break listed,
-                Err(error) => assert!(Instant::now() < end, "{error}"),
-            }
-        };
+        let listed = retry("a list", async || Ok(reader.list(ListQuery::default()).await?)).await;
         assert_eq!(listed.items.len(), number + 1, "an acknowledged write is listed");
     }
     for watcher in &mut watchers {
@@ -105,8 +98,7 @@ async fn caches_on_three_members_stay_consistent_when_the_leader_is_killed() {
 async fn a_cache_resumes_its_watch_after_the_store_restarts() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
-    let start =
-        async |data_dir: &Path| Process::server(engram(), &["server"], data_dir, port).await;
+    let start = async |data_dir: &Path| start_member(data_dir, port, "").await;
     let mut server = start(folder.path()).await;
     let storage = storage(&[port]);
     let cache = cache(&storage);

@@ -2,16 +2,14 @@
 //! responding.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 
 use api_storage::storage::{EtcdOptions, EtcdStorage, Revision, Storage as _, WatchFrom};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::ctl::{ctl, server};
+use crate::ctl::{ctl, start_endpoint};
 use crate::ctl_members::until;
-use crate::members::join;
-use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
+use crate::members::{join, parse_variables};
+use crate::support::*;
 
 /// The part of a key by which the proxies recognise a request.
 const MARK: &str = "marked";
@@ -33,7 +31,6 @@ enum Trap {
 /// Two proxies for one member. Tests do not depend on which of them a client picks.
 struct Proxies {
     trap: Trap,
-    member_port: u16,
     /// The index of the proxy that forwarded each marked request.
     marked: Mutex<Vec<usize>>,
     /// The index of the frozen proxy, which forwards nothing.
@@ -42,52 +39,36 @@ struct Proxies {
 
 impl Proxies {
     /// Returns the proxies and their addresses.
-    async fn start(member: &Process, trap: Trap) -> (Arc<Self>, Vec<String>) {
+    async fn start(member: &Server, trap: Trap) -> (Arc<Self>, Vec<String>) {
         let (marked, frozen) = Default::default();
-        let proxies = Arc::new(Self { trap, member_port: member.port, marked, frozen });
+        let proxies = Arc::new(Self { trap, marked, frozen });
         let mut addresses = Vec::new();
         for index in 0..2 {
-            let listener = TcpListener::bind(("127.0.0.1", free_ports())).await.expect("a port");
-            addresses.push(listener.local_addr().expect("bound").to_string());
             let proxies = Arc::clone(&proxies);
-            tokio::spawn(async move {
-                while let Ok((client, _)) = listener.accept().await {
-                    tokio::spawn(Arc::clone(&proxies).forward(index, client));
-                }
-            });
+            let link =
+                Link::with_filter(member.port, move |to, bytes| proxies.filter(index, to, bytes));
+            addresses.push(format!("127.0.0.1:{}", link.await.port));
         }
         (proxies, addresses)
     }
 
-    async fn forward(self: Arc<Self>, index: usize, mut client: TcpStream) -> std::io::Result<()> {
-        let mut member = TcpStream::connect(("127.0.0.1", self.member_port)).await?;
-        let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
-        loop {
-            let (bytes, to) = tokio::select! {
-                read = client.read(&mut request) => (&request[..read?], &mut member),
-                read = member.read(&mut response) => (&response[..read?], &mut client),
-            };
-            if *self.frozen.lock().expect("no panic") == Some(index) {
-                return std::future::pending().await;
-            }
-            let is_request = to.peer_addr()?.port() == self.member_port;
-            let has = |mark: &[u8]| bytes.windows(mark.len()).any(|window| window == mark);
-            let is_marked = is_request && (has(MARK.as_bytes()) || has(&MARKED_LEASE.1));
-            if is_marked {
-                self.marked.lock().expect("no panic").push(index);
-            }
-            let creates_watch = is_marked && creates_watch(bytes);
-            to.write_all(bytes).await?;
-            if creates_watch && self.trap == Trap::FreezeWatch {
-                self.frozen.lock().expect("no panic").get_or_insert(index);
-            }
-            match (is_marked && self.marked_requests() == 1).then_some(self.trap) {
-                Some(Trap::Freeze) => self.freeze(),
-                Some(Trap::Disconnect) => return Ok(()),
-                _ if bytes.is_empty() => return Ok(()),
+    fn filter(&self, index: usize, direction: Direction, bytes: &[u8]) -> LinkAction {
+        if *self.frozen.lock().expect("no panic") == Some(index) {
+            return LinkAction::Freeze;
+        }
+        let has = |mark: &[u8]| bytes.windows(mark.len()).any(|window| window == mark);
+        if direction == Direction::Request && (has(MARK.as_bytes()) || has(&MARKED_LEASE.1)) {
+            self.marked.lock().expect("no panic").push(index);
+            match (self.trap, self.marked_requests()) {
+                (Trap::Disconnect, 1) => return LinkAction::ForwardAndClose,
+                (Trap::Freeze, 1) => self.freeze(),
+                (Trap::FreezeWatch, _) if creates_watch(bytes) => {
+                    self.frozen.lock().expect("no panic").get_or_insert(index);
+                }
                 _ => {}
             }
         }
+        LinkAction::Forward
     }
 
     fn marked_requests(&self) -> usize {
@@ -120,8 +101,7 @@ fn storage(addresses: &[String]) -> EtcdStorage {
 
 #[tokio::test]
 async fn ctl_reads_fail_over_and_later_writes_skip_the_failed_endpoint() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, _) = server(folder.path()).await;
+    let (_folder, member, _) = start_endpoint().await;
     member.put(MARK, "v").await;
     for trap in [Trap::Disconnect, Trap::Freeze] {
         let (proxies, addresses) = Proxies::start(&member, trap).await;
@@ -134,11 +114,10 @@ async fn ctl_reads_fail_over_and_later_writes_skip_the_failed_endpoint() {
 
 #[tokio::test]
 async fn a_write_whose_outcome_is_unknown_is_sent_once() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, _) = server(folder.path()).await;
+    let (_folder, member, _) = start_endpoint().await;
     let (proxies, addresses) = Proxies::start(&member, Trap::Disconnect).await;
     let line = format!("ctl {} {LONG_TIMEOUT} put {MARK} v", flag(&addresses));
-    let (code, _, error) = run(&line.split(' ').collect::<Vec<_>>()).await;
+    let (code, _, error) = run_line(&line).await;
     assert!(code == 2 && error.contains("E-CTL-015"), "{code} {error}");
     assert_eq!(proxies.marked_requests(), 1);
 
@@ -150,8 +129,7 @@ async fn a_write_whose_outcome_is_unknown_is_sent_once() {
 
 #[tokio::test]
 async fn ctl_watch_fails_over_from_a_silent_endpoint_without_missing_events() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, _) = server(folder.path()).await;
+    let (_folder, member, _) = start_endpoint().await;
     let (proxies, addresses) = Proxies::start(&member, Trap::Nothing).await;
     let line = format!("ctl {} {LONG_TIMEOUT} watch {MARK} --rev=1", flag(&addresses));
     let args: Vec<_> = line.split(' ').collect();
@@ -159,7 +137,7 @@ async fn ctl_watch_fails_over_from_a_silent_endpoint_without_missing_events() {
     let mut events = BufReader::new(watch.stdout.take().expect("piped")).lines();
     for value in ["before", "after"] {
         member.put(MARK, value).await;
-        let event = tokio::time::timeout(TIMEOUT, events.next_line()).await.expect("in time");
+        let event = in_time("a response", events.next_line()).await;
         assert!(event.expect("text").expect("a line").ends_with(value));
         proxies.freeze();
     }
@@ -169,16 +147,12 @@ async fn ctl_watch_fails_over_from_a_silent_endpoint_without_missing_events() {
 }
 
 /// Starts a command of `ctl`, and returns once a proxy has frozen on its watch of the marked key.
-async fn frozen_in_watch(member: &Process, line: &str) -> tokio::process::Child {
+async fn frozen_in_watch(member: &Server, line: &str) -> tokio::process::Child {
     let (proxies, addresses) = Proxies::start(member, Trap::FreezeWatch).await;
     // Without pings, only the probes can show that the endpoint is silent.
     let line = format!("ctl {} {LONG_TIMEOUT} --keepalive-time=1h {line}", flag(&addresses));
     let child = command(engram(), &line.split(' ').collect::<Vec<_>>()).spawn().expect("it starts");
-    let (began, mut pause) = (Instant::now(), tokio::time::interval(Duration::from_millis(20)));
-    while proxies.frozen.lock().expect("no panic").is_none() {
-        assert!(began.elapsed() < TIMEOUT, "{line} does not watch");
-        pause.tick().await;
-    }
+    wait_until(&line, async || proxies.frozen.lock().expect("no panic").is_some()).await;
     child
 }
 
@@ -186,13 +160,12 @@ async fn wait_for_line(child: &mut tokio::process::Child, text: &str) {
     let mut lines = BufReader::new(child.stdout.as_mut().expect("piped")).lines();
     let found =
         async { while !lines.next_line().await.expect("text").expect("it runs").contains(text) {} };
-    tokio::time::timeout(TIMEOUT, found).await.expect("in time");
+    in_time("a response", found).await;
 }
 
 #[tokio::test]
 async fn lock_and_elect_keep_waiting_at_another_endpoint_when_their_own_falls_silent() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, at) = server(folder.path()).await;
+    let (_folder, member, at) = start_endpoint().await;
     member.put(&format!("{MARK}/holder"), "first").await;
     let mut waiter = frozen_in_watch(&member, &format!("elect {MARK} second -o simple")).await;
     let mut listener = frozen_in_watch(&member, &format!("elect -l {MARK} -o simple")).await;
@@ -203,8 +176,7 @@ async fn lock_and_elect_keep_waiting_at_another_endpoint_when_their_own_falls_si
 
 #[tokio::test]
 async fn make_mirror_fails_over_from_a_silent_endpoint_without_missing_events() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, at) = server(folder.path()).await;
+    let (_folder, member, at) = start_endpoint().await;
     let line = format!("make-mirror --prefix={MARK} --dest-prefix=copy 127.0.0.1:{}", member.port);
     let _mirror = frozen_in_watch(&member, &line).await;
     member.put(MARK, "later").await;
@@ -213,8 +185,7 @@ async fn make_mirror_fails_over_from_a_silent_endpoint_without_missing_events() 
 
 #[tokio::test]
 async fn a_lease_is_renewed_at_another_endpoint_when_its_own_falls_silent() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, _) = server(folder.path()).await;
+    let (_folder, member, _) = start_endpoint().await;
     let request = proto::etcdserverpb::LeaseGrantRequest { ttl: 600, id: MARKED_LEASE.0 };
     member.lease().await.lease_grant(request).await.expect("granted");
     let (proxies, addresses) = Proxies::start(&member, Trap::Freeze).await;
@@ -225,8 +196,7 @@ async fn a_lease_is_renewed_at_another_endpoint_when_its_own_falls_silent() {
 
 #[tokio::test]
 async fn the_api_server_moves_its_watch_and_its_calls_off_a_silent_endpoint() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (member, _) = server(folder.path()).await;
+    let (_folder, member, _) = start_endpoint().await;
     let (proxies, addresses) = Proxies::start(&member, Trap::Nothing).await;
     let (storage, prefix) = (storage(&addresses), format!("/{MARK}/"));
     let from = WatchFrom { prefix: &prefix, revision: Revision(1) };
@@ -235,7 +205,7 @@ async fn the_api_server_moves_its_watch_and_its_calls_off_a_silent_endpoint() {
     watch.next().await.expect("open").expect("the first event");
     proxies.freeze();
     let error = loop {
-        let batch = tokio::time::timeout(TIMEOUT, watch.next()).await.expect("in time");
+        let batch = in_time("a response", watch.next()).await;
         if let Err(error) = batch.expect("an error comes before the end") {
             break error;
         }
@@ -248,14 +218,12 @@ async fn the_api_server_moves_its_watch_and_its_calls_off_a_silent_endpoint() {
 
 #[tokio::test]
 async fn a_learner_is_skipped_and_members_are_changed_by_name() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let ((voter, at), port) = (server(folder.path()).await, free_ports());
+    let (folder, voter, at) = start_endpoint().await;
+    let port = free_ports();
     // The member name `db` is also a valid hexadecimal ID.
     let peer_urls = format!("--peer-urls=http://127.0.0.1:{}", port + 1);
     let added = ctl(&at, &format!("member add db {peer_urls} --learner {LONG_TIMEOUT}")).await;
-    let variables = added.lines().filter_map(|line| line.split_once('='));
-    let variables = variables.map(|(name, value)| (name.into(), value.trim_matches('"').into()));
-    let _learner = join(folder.path(), port, variables.collect()).await;
+    let _learner = join(folder.path(), port, parse_variables(&added)).await;
     let addresses = [port, voter.port].map(|port| format!("127.0.0.1:{port}"));
     let (_, _, error) =
         run(&["ctl", &flag(&addresses[..1]), "--command-timeout=30s", "put", "k", "v"]).await;
@@ -266,13 +234,13 @@ async fn a_learner_is_skipped_and_members_are_changed_by_name() {
     ctl(&both, &format!("put k v {LONG_TIMEOUT}")).await;
     until(&both, "endpoint status", |out| out.lines().any(|line| line.ends_with(" db"))).await;
     ctl(&both, &format!("member update db {peer_urls} {LONG_TIMEOUT}")).await;
-    let began = Instant::now();
+    let mut backoff = Backoff::start();
     while !run(&["ctl", &both, "member", "promote", "db"]).await.1.contains("promoted") {
         // An attempt that timed out may have succeeded.
         if run(&["ctl", &both, "member", "list"]).await.1.matches("voter").count() == 2 {
             break;
         }
-        assert!(began.elapsed() < TIMEOUT, "db is not promoted");
+        backoff.pause("db is not promoted").await;
     }
     until(&both, "move-leader db", |out| out.contains("Leadership transferred")).await;
 }

@@ -4,10 +4,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::certificates::{Ca, CertificateSpec};
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, command, engram, free_ports, run};
-use crate::tls::{engram_server, flags, server_flags, started};
+use crate::support::*;
+use crate::tls::server_flags;
 
 /// The certificates of a store and of its client.
 struct StoreCertificates {
@@ -28,13 +26,13 @@ impl StoreCertificates {
         self.folder.path().join(name)
     }
 
-    fn store_flags(&self, hosts: &'static [&'static str]) -> Vec<String> {
+    fn describe_store(&self, hosts: &'static [&'static str]) -> MemberSpec {
         let server = self
             .ca
             .sign("server", &CertificateSpec { hosts, ..CertificateSpec::local("store", 1) });
         let (server, ca) = (server_flags(&server), self.ca.file());
         let more = format!("{server} --client-cert-auth --trusted-ca-file {}", ca.display());
-        flags(&self.path("data"), "https", self.port, &more)
+        MemberSpec::single(&self.path("data"), self.port).with_scheme("https").with(&more)
     }
 
     /// Returns the API server's command line. Flags in `more` override the defaults, because the
@@ -51,15 +49,15 @@ impl StoreCertificates {
     }
 
     /// Starts an API server and waits until it has logged this text.
-    async fn apiserver(&self, more: &str, logs: &str) -> Process {
+    async fn apiserver(&self, more: &str, logs: &str) -> Server {
         let line = self.apiserver_line(more);
         let args: Vec<&str> = line.split_whitespace().collect();
         let child = command(engram(), &args).spawn().expect("it starts");
-        Process::once_logged(child, self.port + 300, logs).await
+        Server::once_logged(child, self.port + 300, logs).await
     }
 
     async fn assert_objects_are_stored(&self) {
-        let kubectl = Kubectl::find(&self.path("api/admin.kubeconfig"));
+        let kubectl = Kubectl::new(&self.path("api/admin.kubeconfig"));
         kubectl.until_matches("get --raw /readyz", "ok", |text| text == "ok").await;
         kubectl.ok("create configmap greeting --from-literal=word=hello").await;
         kubectl.until("get configmaps -o yaml", "word: hello").await;
@@ -73,9 +71,8 @@ fn flag(name: &str, file: &Path) -> String {
 #[tokio::test]
 #[ignore = "needs etcd, kubectl"]
 async fn objects_are_stored_in_etcd_over_tls() {
-    let peers = rig::peers_with(&["etcd"]);
     let it = StoreCertificates::new();
-    let _store = started(&peers.join("etcd"), it.store_flags(&["127.0.0.1"]), it.port).await;
+    let _store = it.describe_store(&["127.0.0.1"]).start(&etcd()).await;
     let _server = it.apiserver("", "ready to serve").await;
     it.assert_objects_are_stored().await;
 }
@@ -85,7 +82,7 @@ async fn objects_are_stored_in_etcd_over_tls() {
 async fn an_expired_client_certificate_is_replaced_without_a_restart() {
     let it = StoreCertificates::new();
     it.ca.sign("client", &CertificateSpec { expired: true, ..CertificateSpec::local("client", 3) });
-    let _store = engram_server(it.store_flags(&["127.0.0.1"]), it.port).await;
+    let _store = it.describe_store(&["127.0.0.1"]).start(engram()).await;
     let _server = it.apiserver("", "cannot reach the store").await;
     it.ca.sign("client", &CertificateSpec::local("client", 4));
     it.assert_objects_are_stored().await;
@@ -94,7 +91,7 @@ async fn an_expired_client_certificate_is_replaced_without_a_restart() {
 #[tokio::test]
 async fn a_store_with_the_wrong_name_or_ca_is_rejected_and_the_reason_is_logged() {
     let it = StoreCertificates::new();
-    let _store = engram_server(it.store_flags(&["other.example"]), it.port).await;
+    let _store = it.describe_store(&["other.example"]).start(engram()).await;
     it.apiserver("", "not valid for name").await.kill().await;
     let other = Ca::new(it.folder.path(), "other");
     it.apiserver(&flag("cafile", &other.file()), "UnknownIssuer").await;
@@ -117,7 +114,7 @@ async fn invalid_tls_files_fail_startup_with_an_error_that_names_them() {
     ];
     for (more, wanted) in cases {
         let line = it.apiserver_line(&more);
-        let (code, _, error) = run(&line.split_whitespace().collect::<Vec<_>>()).await;
+        let (code, _, error) = run_line(&line).await;
         assert!(code == 1 && error.contains(wanted), "{more}: {code} {error}");
     }
 }

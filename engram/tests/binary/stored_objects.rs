@@ -2,43 +2,28 @@
 //! while the server runs.
 
 use std::path::Path;
-use std::process::Stdio;
 
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
-use crate::tls::{engram_server, flags, started};
+use crate::support::*;
 
-async fn api_server(folder: &Path, store: u16) -> ApiServer {
-    let more = ["--authorization-mode=RBAC".to_owned()];
-    ApiServer::start_with(folder, "api", store, store + 100, &more).await
-}
-
-fn controllers(api: &ApiServer) -> Process {
-    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
-    let args = ["controllers", &kubeconfig, "--leader-elect=false"];
-    let child = command(engram(), &args).stderr(Stdio::null()).spawn().expect("it starts");
-    Process { child, port: api.process.port }
-}
+const RBAC: &str = "--authorization-mode=RBAC";
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn an_object_that_breaks_a_newer_rule_can_be_updated_but_not_made_worse() {
     const OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    let rig = Rig::start().await;
     let volume = json!({
         "apiVersion": "v1", "kind": "PersistentVolume",
         "metadata": {"name": "old", "uid": "u", "annotations": {OPTIONS: "a"}},
         "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"},
             "hostPath": {"path": "/data"}, "storageClassName": "Not_Valid"},
     });
-    store.put("/registry/persistentvolumes/old", &volume.to_string()).await;
-    let api = api_server(folder.path(), port).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
+    rig.store.put("/registry/persistentvolumes/old", &volume.to_string()).await;
+    let (_api, kubectl) = rig.serve(RBAC).await;
     kubectl.ok("label pv old a=b").await;
     let (_, error) =
         kubectl.run(r#"patch pv old -p {"spec":{"storageClassName":"Also_Bad"}}"#).await;
@@ -50,8 +35,7 @@ async fn an_object_that_breaks_a_newer_rule_can_be_updated_but_not_made_worse() 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn labeling_a_custom_object_keeps_its_spec_if_kube_apiserver_stored_the_crd() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
+    let rig = Rig::start().await;
     let size = json!({"type": "object", "properties": {"size": {"type": "integer"}}});
     let definition = json!({
         "apiVersion": "apiextensions.k8s.io/v1beta1", "kind": "CustomResourceDefinition",
@@ -64,62 +48,47 @@ async fn labeling_a_custom_object_keeps_its_spec_if_kube_apiserver_stored_the_cr
                 {"name": "Size", "type": "integer", "JSONPath": ".spec.size"}]},
     });
     let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/tabs.example.com";
-    store.put(key, &definition.to_string()).await;
+    rig.store.put(key, &definition.to_string()).await;
     let tab = json!({"apiVersion": "example.com/v1", "kind": "Tab",
         "metadata": {"name": "a", "uid": "a"}, "spec": {"size": 37}});
-    store.put("/registry/example.com/tabs/a", &tab.to_string()).await;
-    let api = api_server(folder.path(), port).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
+    rig.store.put("/registry/example.com/tabs/a", &tab.to_string()).await;
+    let (_api, kubectl) = rig.serve(RBAC).await;
     kubectl.ok("label tab a b=c").await;
-    let stored = store.get("/registry/example.com/tabs/a").await.expect("stored");
+    let stored = rig.store.get("/registry/example.com/tabs/a").await.expect("stored");
     assert!(stored.contains(r#""spec":{"size":37}"#), "{stored}");
     assert!(kubectl.ok("get tabs").await.contains("37"));
 }
 
 #[tokio::test]
 async fn the_log_names_an_unreadable_object() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
-    store.put("/registry/namespaces/bad", "garbage").await;
-    let args = [
-        "apiserver",
-        "--bind-address=127.0.0.1",
-        &format!("--etcd-servers=http://127.0.0.1:{port}"),
-        &format!("--secure-port={}", port + 100),
-        &format!("--cert-dir={}", folder.path().join("api").display()),
-    ];
-    let child = command(engram(), &args).spawn().expect("it starts");
-    Process::once_logged(child, port + 100, "/namespaces/bad").await;
+    let rig = Rig::start().await;
+    rig.store.put("/registry/namespaces/bad", "garbage").await;
+    rig.start_until(&rig.apiserver_line(""), rig.port, "/namespaces/bad").await;
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn an_unreadable_object_blocks_namespace_deletion_until_it_is_deleted() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
-    let api = api_server(folder.path(), port).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
-    let _controllers = controllers(&api);
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve(RBAC).await;
+    let _controllers = rig.controllers("--leader-elect=false", "starting").await;
     kubectl.ok("create namespace team").await;
     kubectl.ok("-n team create configmap good").await;
-    store.put("/registry/configmaps/team/bad", "garbage").await;
-    let listed = kubectl.ok("-n team get configmaps").await;
-    assert!(listed.contains("good") && listed.contains("\"team/bad\" cannot be read"), "{listed}");
+    rig.store.put("/registry/configmaps/team/bad", "garbage").await;
+    kubectl.until("-n team get configmaps", "/configmaps/team/bad").await;
     kubectl.ok("delete namespace team --wait=false").await;
-    kubectl.until("get namespace team -o yaml", "/configmaps/team/bad").await;
-    assert_eq!(store.get("/registry/configmaps/team/good").await, None);
+    kubectl.until("get namespace team -o yaml", "cannot read").await;
     kubectl.ok("-n team delete configmap bad").await;
-    assert_eq!(store.get("/registry/configmaps/team/bad").await, None);
+    assert_eq!(rig.store.get("/registry/configmaps/team/bad").await, None);
     kubectl.until("get namespace team", "NotFound").await;
+    assert_eq!(rig.store.get("/registry/configmaps/team/good").await, None);
 }
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn admission_rejects_writes_while_one_of_its_rules_is_unreadable() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
-    let api = api_server(folder.path(), port).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve(RBAC).await;
     kubectl.ok("create serviceaccount default").await;
     let create = "run web --image=demo --dry-run=server";
     for (resource, namespace) in [
@@ -129,7 +98,7 @@ async fn admission_rejects_writes_while_one_of_its_rules_is_unreadable() {
         ("limitranges", "default/"),
     ] {
         let key = format!("/{resource}/{namespace}bad");
-        store.put(&format!("/registry{key}"), "garbage").await;
+        rig.store.put(&format!("/registry{key}"), "garbage").await;
         kubectl.until(create, &key).await;
         kubectl.ok(&format!("delete {resource} bad")).await;
         kubectl.until(create, "pod/web created").await;
@@ -139,20 +108,17 @@ async fn admission_rejects_writes_while_one_of_its_rules_is_unreadable() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn an_unreadable_pod_keeps_protecting_the_claims_of_its_namespace() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let store = engram_server(flags(&folder.path().join("store"), "http", port, ""), port).await;
-    store.put("/registry/pods/default/bad", "garbage").await;
-    let api = api_server(folder.path(), port).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
+    let rig = Rig::start().await;
+    rig.store.put("/registry/pods/default/bad", "garbage").await;
+    let (_api, kubectl) = rig.serve(RBAC).await;
     let claim = json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",
         "metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": "1Gi"}}}});
     assert_eq!(kubectl.apply(&claim.to_string()).await.0, 0);
     kubectl.ok("delete pvc data --wait=false").await;
-    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
-    let args = ["controllers", &kubeconfig, "--leader-elect=false", "--secure-port=0"];
-    let child = command(engram(), &args).spawn().expect("it starts");
-    let _controllers = Process::once_logged(child, port, "the pod bad cannot be read").await;
+    let _controllers = rig.controllers("--leader-elect=false", "starting").await;
+    kubectl.until("get serviceaccounts -o name", "serviceaccount/default").await;
+    kubectl.until("get pods", "/pods/default/bad").await;
     kubectl.ok("get pvc data").await;
     kubectl.ok("delete pod bad").await;
     kubectl.until("get pvc data", "NotFound").await;
@@ -163,21 +129,16 @@ async fn an_unreadable_pod_keeps_protecting_the_claims_of_its_namespace() {
 /// revision before they reconnect.
 async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let start = async |name: &str| {
-        let flags = flags(&folder.path().join(name), "http", port, "");
-        match etcd {
-            Some(etcd) => started(&etcd.join("etcd"), flags, port).await,
-            None => engram_server(flags, port).await,
-        }
-    };
-    let mut store = start("store").await;
-    let api = api_server(folder.path(), port).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
-    let _controllers = controllers(&api);
+    let program = etcd.map_or(engram().to_owned(), |etcd| etcd.join("etcd"));
+    let [first, restored] =
+        ["store", "restored"].map(|name| MemberSpec::single(&folder.path().join(name), port));
+    let mut rig = Rig { store: first.start(&program).await, port: port + 100, folder };
+    let (api, kubectl) = rig.serve(RBAC).await;
+    let _controllers = rig.controllers("--leader-elect=false", "starting").await;
     let replicas = "get replicasets -o jsonpath={.items[*].spec.replicas}";
     kubectl.ok("create deployment web --image=demo --replicas=1").await;
     kubectl.until(replicas, "1").await;
-    let snapshot = folder.path().join("night.db").display().to_string();
+    let snapshot = rig.path("night.db").display().to_string();
     let endpoint = format!("--endpoints=127.0.0.1:{port}");
     assert_eq!(run(&["ctl", &endpoint, "snapshot", "save", &snapshot]).await.0, 0);
     kubectl.ok("scale deployment web --replicas=2").await;
@@ -185,38 +146,33 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
     kubectl.ok("create clusterrolebinding eve --clusterrole=cluster-admin --user=eve").await;
     kubectl.until("auth can-i get secrets --as=eve", "yes").await;
 
-    let program = rig::kubectl();
-    let kubeconfig = format!("--kubeconfig={}", api.kubeconfig.display());
+    let kubeconfig = format!("--kubeconfig={}", rig.kubeconfig().display());
     let args = [&kubeconfig, "get", "--raw", "/api/v1/namespaces?watch=true"];
-    let mut watch = command(&program, &args).stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut watch = command(&rig::kubectl(), &args).spawn().expect("it starts");
     let mut events = BufReader::new(watch.stdout.take().expect("piped")).lines();
     events.next_line().await.expect("read").expect("the watch is open");
 
-    store.stop(Signal::KILL).await;
-    let line = format!(
-        "util snapshot restore {snapshot} --data-dir {} --name n --initial-cluster n={peer} \
-         --initial-advertise-peer-urls {peer}",
-        folder.path().join("restored").display(),
-        peer = format_args!("http://127.0.0.1:{}", port + 1),
-    );
-    let args: Vec<&str> = line.split_whitespace().collect();
+    rig.store.stop(Signal::KILL).await;
+    let args = ["util", "snapshot", "restore", &snapshot];
     let mut restore = match etcd {
         Some(etcd) => command(&etcd.join("etcdutl"), &args[1..]),
         None => command(engram(), &args),
     };
-    assert!(restore.output().await.expect("it runs").status.success());
-    api.process.signal(Signal::STOP);
-    let store = start("restored").await;
+    assert!(
+        restore.args(restored.restore_flags()).output().await.expect("it runs").status.success()
+    );
+    api.signal(Signal::STOP);
+    rig.store = restored.start(&program).await;
     for _ in 0..writes {
-        store.put("/other", "").await;
+        rig.store.put("/other", "").await;
     }
-    api.process.signal(Signal::CONT);
+    api.signal(Signal::CONT);
 
     let expired = async {
         while !events.next_line().await.expect("read").expect("an event").contains("\"code\":410") {
         }
     };
-    tokio::time::timeout(TIMEOUT, expired).await.expect("the watch gets 410");
+    in_time("the watch gets 410", expired).await;
     kubectl
         .until_matches("auth can-i get secrets --as=eve", "no", |text| text.trim() == "no")
         .await;

@@ -4,39 +4,26 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
-use crate::tls::{engram_server, etcdctl, flags, started};
-
-/// Runs a tool to completion, expects success, and returns its standard error.
-async fn run(program: &Path, line: &str) -> String {
-    let args: Vec<&str> = line.split_whitespace().collect();
-    let output = command(program, &args).output().await.expect("it runs");
-    let text = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{line}: {text}");
-    text
-}
+use crate::support::*;
+use crate::tls::etcdctl;
 
 /// Starts a member that must fail to start, and returns the last line of its standard error.
 async fn start_error(data_dir: &Path, port: u16, more: &str) -> String {
-    let mut args = flags(data_dir, "http", port, more);
-    args.insert(0, "server".to_owned());
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let output = tokio::time::timeout(TIMEOUT, command(engram(), &args).output()).await;
-    let output = output.expect("it ends").expect("it runs");
-    assert_eq!(output.status.code(), Some(1));
-    String::from_utf8_lossy(&output.stderr).lines().last().unwrap_or_default().to_owned()
+    let spec = MemberSpec::single(data_dir, port).with(more);
+    let (code, _, error) = run_to_end(&mut spec.command(engram())).await;
+    assert_eq!(code, 1);
+    error.lines().last().unwrap_or_default().to_owned()
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag() {
-    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     // A clean stop commits the member list, which a take-over needs.
-    let args = flags(folder.path(), "http", port, "");
-    started(&peers.join("etcd"), args, port).await.stop(Signal::TERM).await;
-    let mut etcd = started(&peers.join("etcd"), flags(folder.path(), "http", port, ""), port).await;
+    let spec = MemberSpec::single(folder.path(), port);
+    spec.start(&etcd()).await.stop(Signal::TERM).await;
+    let mut etcd = spec.start(&etcd()).await;
     for value in ["1", "2"] {
         etcd.put("a", value).await;
     }
@@ -47,7 +34,7 @@ async fn an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag
     assert!(error.contains("engram util import"), "{error}");
     assert!(folder.path().join("member/snap/db").exists(), "nothing was touched");
 
-    let start = || engram_server(flags(folder.path(), "http", port, "--import-etcd-data"), port);
+    let start = || start_member(folder.path(), port, "--import-etcd-data");
     let mut process = start().await;
     assert_eq!(process.get("a").await.as_deref(), Some("2"));
     assert_eq!(process.ids().await, before, "cluster and member are the same");
@@ -61,30 +48,28 @@ async fn an_etcd_data_directory_is_imported_at_startup_only_with_the_import_flag
     // flag.
     let member = folder.path().join("member");
     std::fs::rename(&member, folder.path().join("member.new")).expect("renamed");
-    let process = engram_server(flags(folder.path(), "http", port, ""), port).await;
+    let process = start_member(folder.path(), port, "").await;
     assert_eq!(process.get("a").await.as_deref(), Some("3"), "no empty store begins beside it");
 }
 
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn a_separate_wal_directory_is_imported_with_the_data() {
-    let peers = rig::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let data_dir = folder.path().join("data");
     let more = format!("--wal-dir {}", folder.path().join("log").display());
-    let args = flags(&data_dir, "http", port, &more);
+    let spec = MemberSpec::single(&data_dir, port).with(&more);
     // etcd commits its database only at intervals, and a take-over needs the member list in it.
-    started(&peers.join("etcd"), args.clone(), port).await.stop(Signal::TERM).await;
-    let mut etcd = started(&peers.join("etcd"), args.clone(), port).await;
+    spec.start(&etcd()).await.stop(Signal::TERM).await;
+    let mut etcd = spec.start(&etcd()).await;
     etcd.put("a", "1").await;
     etcd.kill().await;
-    let import = args.iter().cloned().chain(["--import-etcd-data".to_owned()]).collect();
-    let mut process = engram_server(import, port).await;
+    let mut process = spec.clone().with("--import-etcd-data").start(engram()).await;
     assert_eq!(process.get("a").await.as_deref(), Some("1"), "only the log had it");
     process.put("a", "2").await;
     process.stop(Signal::TERM).await;
-    let process = engram_server(args, port).await;
+    let process = spec.start(engram()).await;
     assert_eq!(process.get("a").await.as_deref(), Some("2"));
 }
 
@@ -95,7 +80,7 @@ async fn members_restored_by_etcdutl_start_as_one_cluster() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_ports();
     let data_dir = folder.path().join("old");
-    let mut etcd = started(&peers.join("etcd"), flags(&data_dir, "http", port, ""), port).await;
+    let mut etcd = MemberSpec::single(&data_dir, port).start(&etcd()).await;
     etcd.put("a", "1").await;
     let file = folder.path().join("snapshot.db");
     let save = format!("--endpoints http://127.0.0.1:{port} snapshot save {}", file.display());
@@ -103,32 +88,16 @@ async fn members_restored_by_etcdutl_start_as_one_cluster() {
     etcd.stop(Signal::TERM).await;
 
     let ports = [free_ports(), free_ports(), free_ports()];
-    let cluster: Vec<String> = ports
-        .iter()
-        .enumerate()
-        .map(|(at, port)| format!("n{at}=http://127.0.0.1:{}", port + 1))
-        .collect();
-    let cluster = cluster.join(",");
-    let mut starts = Vec::new();
-    for (at, port) in ports.into_iter().enumerate() {
-        let data_dir = folder.path().join(format!("n{at}"));
-        let (client, peer) =
-            (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
-        let line = format!(
-            "snapshot restore {} --data-dir {} --name n{at} --initial-cluster {cluster} \
-             --initial-advertise-peer-urls {peer}",
-            file.display(),
-            data_dir.display()
-        );
-        run(&peers.join("etcdutl"), &line).await;
-        let line = format!(
-            "--import-etcd-data --name n{at} --data-dir {} --listen-client-urls {client} \
-             --advertise-client-urls {client} --listen-peer-urls {peer}",
-            data_dir.display()
-        );
-        starts.push(engram_server(line.split_whitespace().map(str::to_owned).collect(), port));
+    let mut specs = MemberSpec::cluster(folder.path(), &ports);
+    for spec in &mut specs {
+        let mut restore = command(&peers.join("etcdutl"), &["snapshot", "restore"]);
+        let (code, text) = run_combined(restore.arg(&file).args(spec.restore_flags())).await;
+        assert_eq!(code, 0, "{text}");
+        spec.peer_url.clear();
+        spec.initial_cluster.clear();
+        spec.more.push("--import-etcd-data".to_owned());
     }
-    let members: Vec<Process> = futures::future::join_all(starts).await;
+    let members = start_members(&specs).await;
     assert_eq!(members[2].get("a").await.as_deref(), Some("1"));
     members[0].put("a", "2").await;
     assert_eq!(members[1].get("a").await.as_deref(), Some("2"));
@@ -139,28 +108,19 @@ async fn members_restored_by_etcdutl_start_as_one_cluster() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn importing_one_of_several_etcd_members_needs_force_new_cluster() {
-    let peers = rig::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ports = [free_ports(), free_ports()];
-    let cluster = format!(
-        "--initial-cluster n=http://127.0.0.1:{},m=http://127.0.0.1:{}",
-        ports[0] + 1,
-        ports[1] + 1
-    );
-    let args = |at: usize| {
-        let more = format!("{cluster} --name {}", ["n", "m"][at]);
-        flags(&folder.path().join(at.to_string()), "http", ports[at], &more)
-    };
-    let etcd = peers.join("etcd");
-    let (mut one, mut other) =
-        tokio::join!(started(&etcd, args(0), ports[0]), started(&etcd, args(1), ports[1]));
+    let describe = |(name, port): (&str, u16)| MemberSpec::new(folder.path(), name, port, port + 1);
+    let specs = form_cluster(["n", "m"].into_iter().zip(ports).map(describe));
+    let etcd = etcd();
+    let (mut one, mut other) = tokio::join!(specs[0].start(&etcd), specs[1].start(&etcd));
     one.put("a", "1").await;
     one.stop(Signal::TERM).await;
     other.stop(Signal::TERM).await;
-    let data_dir = folder.path().join("0");
+    let data_dir = folder.path().join("n");
     let error = start_error(&data_dir, ports[0], "--import-etcd-data").await;
     assert!(error.contains("one of 2 members"), "{error}");
     let more = "--import-etcd-data --force-new-cluster";
-    let process = engram_server(flags(&data_dir, "http", ports[0], more), ports[0]).await;
+    let process = start_member(&data_dir, ports[0], more).await;
     assert_eq!(process.get("a").await.as_deref(), Some("1"));
 }

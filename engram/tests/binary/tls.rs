@@ -2,28 +2,20 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
-use tokio_rustls::TlsConnector;
+use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::certificates::{Ca, CertificateSpec, Files};
-use crate::support::{Process, TIMEOUT, command, engram, free_ports, run};
+use crate::support::*;
 
 /// Runs one etcdctl command line, and returns its exit code and all its output.
 pub(crate) async fn etcdctl(peers: &Path, line: &str) -> (i32, String) {
-    let mut etcdctl = Command::new(peers.join("etcdctl"));
-    etcdctl.args(line.split_whitespace()).env_clear().kill_on_drop(true);
-    let output = tokio::time::timeout(TIMEOUT, etcdctl.output()).await;
-    let output = output.unwrap_or_else(|_| panic!("{line} hangs")).expect("it runs");
-    let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
-    text.push_str(&String::from_utf8_lossy(&output.stderr));
-    (output.status.code().unwrap_or(-1), text)
+    let mut etcdctl = command(&peers.join("etcdctl"), &[]);
+    if !line.contains("-timeout") {
+        etcdctl.args(long_timeouts().split(' '));
+    }
+    run_combined(etcdctl.args(line.split_whitespace())).await
 }
 
 /// Runs etcdctl, retrying until a failure includes its TLS reason. At its deadline, etcdctl may not
@@ -37,28 +29,6 @@ pub(crate) async fn etcdctl_with_reason(peers: &Path, line: String) -> (i32, Str
         response = etcdctl(peers, &line).await;
     }
     response
-}
-
-pub(crate) fn flags(folder: &Path, scheme: &str, port: u16, more: &str) -> Vec<String> {
-    let client = format!("{scheme}://127.0.0.1:{port}");
-    let peer = format!("http://127.0.0.1:{}", port + 1);
-    let line = format!(
-        "--name n --data-dir {} --listen-client-urls {client} --advertise-client-urls {client} \
-         --listen-peer-urls {peer} --initial-advertise-peer-urls {peer} --initial-cluster \
-         n={peer} {more}",
-        folder.display()
-    );
-    line.split_whitespace().map(str::to_owned).collect()
-}
-
-pub(crate) async fn started(program: &Path, args: Vec<String>, port: u16) -> Process {
-    let args: Vec<&str> = args.iter().map(String::as_str).collect();
-    let child = command(program, &args).spawn().expect("it starts");
-    Process::once_logged(child, port, "ready to serve client requests").await
-}
-
-pub(crate) async fn engram_server(args: Vec<String>, port: u16) -> Process {
-    started(engram(), std::iter::once("server".to_owned()).chain(args).collect(), port).await
 }
 
 pub(crate) fn server_flags(server: &Files) -> String {
@@ -99,12 +69,8 @@ async fn client_certificates_are_accepted_and_rejected_like_etcd() {
         ca.file().display(),
         revoked.display()
     );
-    let (own, upstream) = (free_ports(), free_ports());
-    let own_flags = flags(&folder.path().join("own"), "https", own, &more);
-    let upstream_flags = flags(&folder.path().join("upstream"), "https", upstream, &more);
-    let etcd = peers.join("etcd");
-    let (_own, _upstream) =
-        tokio::join!(engram_server(own_flags, own), started(&etcd, upstream_flags, upstream));
+    let both = EngramAndEtcd::start("https", &more).await;
+    let [own, upstream] = both.ports;
 
     let good = ca.sign("good", &CertificateSpec::local("alice", 2));
     let expired =
@@ -155,44 +121,23 @@ async fn client_certificates_are_accepted_and_rejected_like_etcd() {
 }
 
 /// Opens a TLS connection that trusts this CA and negotiates this ALPN protocol.
-pub(crate) async fn dial(
+pub(crate) async fn dial_member(
     port: u16,
     ca: &Ca,
     client: Option<&Files>,
     protocol: &[u8],
 ) -> std::io::Result<TlsStream<TcpStream>> {
-    let mut roots = rustls::RootCertStore::empty();
-    let pem = CertificateDer::from_pem_file(ca.file()).expect("a certificate");
-    roots.add(pem).expect("a CA");
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let builder = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("versions")
-        .with_root_certificates(roots);
-    let mut config = match client {
-        None => builder.with_no_client_auth(),
-        Some(files) => {
-            let cert = CertificateDer::from_pem_file(&files.cert).expect("a certificate");
-            let key = PrivateKeyDer::from_pem_file(&files.key).expect("a key");
-            builder.with_client_auth_cert(vec![cert], key).expect("they fit")
-        }
-    };
+    let mut config = client_config(Some(ca.pem()), client.map(|files| &files.pair));
     config.alpn_protocols = vec![protocol.to_vec()];
-    let stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    let name = ServerName::try_from("127.0.0.1").expect("a name");
-    TlsConnector::from(Arc::new(config)).connect(name, stream).await
+    connect_tls(config, "127.0.0.1", port).await
 }
 
 /// Sends one HTTPS request, and returns the whole response and the server's certificate.
 async fn https(port: u16, ca: &Ca, client: Option<&Files>, path: &str) -> (String, Vec<u8>) {
-    let mut stream = dial(port, ca, client, b"http/1.1").await.expect("a handshake");
+    let stream = dial_member(port, ca, client, b"http/1.1").await.expect("a handshake");
     let presented = stream.get_ref().1.peer_certificates().expect("a certificate")[0].to_vec();
     let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut response = Vec::new();
-    // Accept an end of stream without a TLS close_notify alert.
-    drop(stream.read_to_end(&mut response).await);
-    (String::from_utf8_lossy(&response).into_owned(), presented)
+    (exchange(stream, &request).await, presented)
 }
 
 #[tokio::test]
@@ -203,11 +148,11 @@ async fn a_rejected_client_that_writes_first_can_still_read_the_tls_alert() {
     let wanted = format!("--trusted-ca-file {} --client-cert-auth", ca.file().display());
     let more = format!("{} {wanted}", server_flags(&server));
     let port = free_ports();
-    let _server =
-        engram_server(flags(&folder.path().join("data"), "https", port, &more), port).await;
+    let _server = start_tls_member(&folder.path().join("data"), port, &more).await;
     for _ in 0..20 {
-        let mut stream =
-            dial(port, &ca, None, b"http/1.1").await.expect("the client's half of a handshake");
+        let mut stream = dial_member(port, &ca, None, b"http/1.1")
+            .await
+            .expect("the client's half of a handshake");
         let peeked = stream.get_ref().0.peek(&mut [0]).await.expect("the alert is on its way");
         assert_eq!(peeked, 1, "an end without a reason");
         for _ in 0..3 {
@@ -229,8 +174,7 @@ async fn http_is_served_over_tls_and_certificates_reload_without_a_restart() {
     let metrics = port + 100;
     let more =
         format!("{} --listen-metrics-urls https://127.0.0.1:{metrics}", server_flags(&server));
-    let args = flags(&folder.path().join("data"), "https", port, &more);
-    let _server = engram_server(args, port).await;
+    let _server = start_tls_member(&folder.path().join("data"), port, &more).await;
     let (response, first) = https(port, &ca, None, "/health").await;
     assert!(response.contains(r#"{"health":"true","reason":""}"#), "{response}");
     let (response, _) = https(metrics, &ca, None, "/metrics").await;
@@ -255,58 +199,22 @@ async fn one_port_serves_both_plaintext_and_tls() {
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let port = free_ports();
-    let mut args = flags(&folder.path().join("data"), "http", port, &server_flags(&server));
     let both = format!("http://127.0.0.1:{port},https://127.0.0.1:{port}");
-    args.extend(["--listen-client-urls".to_owned(), both]);
-    let process = engram_server(args, port).await;
+    let more = format!("{} --listen-client-urls {both}", server_flags(&server));
+    let process = start_member(&folder.path().join("data"), port, &more).await;
     process.put("a", "1").await;
     let (response, _) = https(port, &ca, None, "/health").await;
     assert!(response.contains("true"), "{response}");
 }
 
-/// Starts a TCP proxy, so that a member's advertised URL differs from its listen address.
-async fn proxy(to: u16) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let port = listener.local_addr().expect("bound").port();
-    tokio::spawn(async move {
-        while let Ok((mut near, _)) = listener.accept().await {
-            tokio::spawn(async move {
-                if let Ok(mut far) = TcpStream::connect(("127.0.0.1", to)).await {
-                    // When one side closes, the other side is closed too.
-                    drop(tokio::io::copy_bidirectional(&mut near, &mut far).await);
-                }
-            });
-        }
-    });
-    port
-}
-
 /// Starts three members whose advertised peer URLs differ from their listen addresses.
-async fn quorum(folder: &Path, more: &[String; 3]) -> Vec<Process> {
-    let ports = [free_ports(), free_ports(), free_ports()];
-    let mut advertised = Vec::new();
-    for port in ports {
-        advertised.push(format!("https://127.0.0.1:{}", proxy(port + 1).await));
+async fn quorum(folder: &Path, more: &[String; 3]) -> Vec<Server> {
+    let mut specs = MemberSpec::cluster(folder, &[(); 3].map(|()| free_ports()));
+    for spec in &mut specs {
+        spec.listen_peer_url = format!("https://127.0.0.1:{}", spec.port + 1);
+        spec.peer_url = format!("https://127.0.0.1:{}", Link::open(spec.port + 1).await.port);
     }
-    let cluster: Vec<String> =
-        advertised.iter().enumerate().map(|(at, url)| format!("n{at}={url}")).collect();
-    let starts = (0..3).map(|at| {
-        let line = format!(
-            "server --name n{at} --data-dir {} --listen-client-urls http://127.0.0.1:{} \
-             --advertise-client-urls http://127.0.0.1:{} --listen-peer-urls https://127.0.0.1:{} \
-             --initial-advertise-peer-urls {} --initial-cluster {} {}",
-            folder.join(format!("n{at}")).display(),
-            ports[at],
-            ports[at],
-            ports[at] + 1,
-            advertised[at],
-            cluster.join(","),
-            more[at]
-        );
-        let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        async move { started(engram(), args, ports[at]).await }
-    });
-    futures::future::join_all(starts).await
+    start_members(&form_cluster(specs.into_iter().zip(more).map(|(it, more)| it.with(more)))).await
 }
 
 fn peer_flags(ca: &Ca, files: &Files) -> String {
@@ -351,19 +259,10 @@ async fn an_untrusted_peer_is_rejected_with_the_same_log_line_as_in_etcd() {
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
     let own = ca.sign("own", &CertificateSpec::local("peer", 1));
     let port = free_ports();
-    let log = folder.path().join("log");
-    let line = format!(
-        "server --name n --data-dir {} --listen-client-urls http://127.0.0.1:{port} \
-         --advertise-client-urls http://127.0.0.1:{port} --listen-peer-urls \
-         https://127.0.0.1:{peer} --initial-advertise-peer-urls https://127.0.0.1:{peer} \
-         --initial-cluster n=https://127.0.0.1:{peer} --log-outputs stderr,{} {}",
-        folder.path().join("data").display(),
-        log.display(),
-        peer_flags(&ca, &own),
-        peer = port + 1,
-    );
-    let args = line.split_whitespace().map(str::to_owned).collect();
-    let process = started(engram(), args, port).await;
+    let spec = MemberSpec::single(&folder.path().join("data"), port).with_log();
+    let spec = spec.with_peer_url(&format!("https://127.0.0.1:{}", port + 1)).into_founder();
+    let log = spec.log();
+    let process = spec.with(&peer_flags(&ca, &own)).start(engram()).await;
     let strange = other.sign("strange", &CertificateSpec::local("peer", 2));
     let elsewhere = ca.sign(
         "elsewhere",
@@ -379,7 +278,7 @@ async fn an_untrusted_peer_is_rejected_with_the_same_log_line_as_in_etcd() {
         "x509: certificate signed by unknown authority",
         "x509: certificate is valid for 10.1.2.3, not 127.0.0.1",
     ] {
-        let line = wait_for_log_line(&log, wanted).await;
+        let line = wait_for_log_line(&log, &[wanted]).await;
         assert!(line.contains(r#""level":"warn""#), "{line}");
         assert!(line.contains(r#""msg":"rejected connection on peer endpoint""#), "{line}");
         assert!(line.contains(r#""remote-addr":"127.0.0.1:"#), "{line}");
@@ -390,21 +289,7 @@ async fn an_untrusted_peer_is_rejected_with_the_same_log_line_as_in_etcd() {
 /// Performs a handshake with this client certificate, and returns the result of the first read.
 async fn handshake(port: u16, ca: &Ca, files: &Files) -> std::io::Result<usize> {
     // A rejected client learns of the rejection only after its own part of the handshake.
-    dial(port, ca, Some(files), b"http/1.1").await?.read(&mut [0]).await
-}
-
-/// Waits for a log line that contains this text, and returns it.
-pub(crate) async fn wait_for_log_line(log: &Path, wanted: &str) -> String {
-    let deadline = Instant::now() + TIMEOUT;
-    let mut pause = tokio::time::interval(Duration::from_millis(20));
-    loop {
-        let text = std::fs::read_to_string(log).unwrap_or_default();
-        if let Some(line) = text.lines().find(|line| line.contains(wanted)) {
-            return line.to_owned();
-        }
-        assert!(Instant::now() < deadline, "no {wanted:?} in\n{text}");
-        pause.tick().await;
-    }
+    dial_member(port, ca, Some(files), b"http/1.1").await?.read(&mut [0]).await
 }
 
 #[tokio::test]
@@ -416,14 +301,13 @@ async fn clients_connect_over_unix_sockets_and_auto_tls() {
     let secure = folder.path().join("secure.sock");
     let port = free_ports();
     let more = "--auto-tls --self-signed-cert-validity 2";
-    let mut args = flags(&folder.path().join("data"), "https", port, more);
     let urls = format!(
         "https://127.0.0.1:{port},unix://{},unixs://{}",
         socket.display(),
         secure.display()
     );
-    args.extend(["--listen-client-urls".to_owned(), urls]);
-    let mut process = engram_server(args, port).await;
+    let more = format!("{more} --listen-client-urls {urls}");
+    let mut process = start_tls_member(&folder.path().join("data"), port, &more).await;
     let line = format!("--endpoints unix://{} put a 1", socket.display());
     assert_eq!(etcdctl(&peers, &line).await.0, 0, "{line}");
     let skip = "--insecure-transport=false --insecure-skip-tls-verify";
@@ -471,10 +355,8 @@ async fn invalid_tls_files_fail_startup_with_a_reason() {
         ),
     ];
     for (more, wanted) in cases {
-        let args = flags(&folder.path().join("data"), "https", port, &more);
-        let args: Vec<&str> =
-            std::iter::once("server").chain(args.iter().map(String::as_str)).collect();
-        let (code, _, error) = crate::support::run(&args).await;
+        let spec = MemberSpec::single(&folder.path().join("data"), port).with_scheme("https");
+        let (code, _, error) = run_to_end(&mut spec.with(&more).command(engram())).await;
         assert_eq!(code, 1, "{more}: {error}");
         assert!(error.contains(&wanted), "{more}: {error}");
     }
@@ -504,13 +386,11 @@ async fn invalid_tls_versions_and_cipher_suites_are_rejected_like_etcd() {
     ];
     for (line, wanted) in cases {
         let folder = tempfile::tempdir().expect("a folder");
-        for (program, first) in [(engram(), Some("server")), (etcd.as_path(), None)] {
-            let data_dir = format!("--data-dir={}", folder.path().join("data").display());
-            let args: Vec<&str> =
-                first.into_iter().chain(line.split_whitespace()).chain([&*data_dir]).collect();
-            let output = command(program, &args).output().await.expect("it runs");
-            let stderr = String::from_utf8_lossy(&output.stderr).replace("\\\"", "\"");
-            assert_eq!(output.status.code(), Some(1), "{line}: {stderr}");
+        for program in [engram(), &etcd] {
+            let spec = MemberSpec::single(&folder.path().join("data"), free_ports()).with(line);
+            let (code, _, stderr) = run_to_end(&mut spec.command(program)).await;
+            let stderr = stderr.replace("\\\"", "\"");
+            assert_eq!(code, 1, "{line}: {stderr}");
             assert!(stderr.contains(wanted), "{program:?} {line}: {stderr}");
         }
     }
@@ -525,16 +405,12 @@ async fn dial_with(
 ) -> std::io::Result<()> {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     provider.cipher_suites = vec![suite];
-    let mut roots = rustls::RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(ca.file()).expect("a certificate")).expect("a CA");
     let config = rustls::ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[version])
         .expect("a version")
-        .with_root_certificates(roots)
+        .with_root_certificates(load_roots(ca.pem()))
         .with_no_client_auth();
-    let stream = TcpStream::connect(("127.0.0.1", port)).await.expect("open");
-    let name = ServerName::try_from("127.0.0.1").expect("a name");
-    TlsConnector::from(Arc::new(config)).connect(name, stream).await.map(drop)
+    connect_tls(config, "127.0.0.1", port).await.map(drop)
 }
 
 #[tokio::test]
@@ -542,7 +418,6 @@ async fn dial_with(
 async fn only_the_configured_tls_versions_and_cipher_suites_are_accepted() {
     use rustls::crypto::aws_lc_rs::cipher_suite as suites;
     use rustls::version::{TLS12, TLS13};
-    let peers = rig::peers_with(&["etcd"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -558,16 +433,10 @@ async fn only_the_configured_tls_versions_and_cipher_suites_are_accepted() {
         ("--tls-max-version TLS1.2", [true, true, false]),
         (chosen, [true, false, true]),
     ];
-    for (index, (more, expected)) in cases.into_iter().enumerate() {
+    for (more, expected) in cases {
         let more = format!("{} {more}", server_flags(&server));
-        let (own, upstream) = (free_ports(), free_ports());
-        let folder_of = |name: &str| folder.path().join(format!("{name}{index}"));
-        let own_flags = flags(&folder_of("own"), "https", own, &more);
-        let upstream_flags = flags(&folder_of("upstream"), "https", upstream, &more);
-        let etcd = peers.join("etcd");
-        let _both =
-            tokio::join!(engram_server(own_flags, own), started(&etcd, upstream_flags, upstream));
-        for port in [own, upstream] {
+        let both = EngramAndEtcd::start("https", &more).await;
+        for port in both.ports {
             let dials = [(&TLS12, aes128), (&TLS12, aes256), (&TLS13, of_13)];
             let mut spoken = Vec::new();
             for (version, suite) in dials {

@@ -1,51 +1,21 @@
 //! Compares with etcd which user a client certificate authenticates, and how revocation works.
 
-use std::path::{Path, PathBuf};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::Command;
+use crate::support::*;
+use crate::tls::{client_flags, dial_member, etcdctl, server_flags};
 
-use crate::certificates::{Ca, CertificateSpec, Files};
-use crate::support::{Process, TIMEOUT, engram, free_ports};
-use crate::tls::{client_flags, dial, etcdctl, flags, server_flags, started, wait_for_log_line};
+/// A put for a client that the handshake rejects, which etcdctl retries until its timeout.
+const REJECTED_PUT: &str = "--dial-timeout 2s --command-timeout 3s put a b";
 
-/// An Engram server and an etcd server with the same flags, each with its own log file.
-struct TlsServers {
-    peers: PathBuf,
-    ports: [u16; 2],
-    logs: [PathBuf; 2],
-    _processes: [Process; 2],
-}
-
-impl TlsServers {
-    async fn start(folder: &Path, more: &str) -> Self {
-        let peers = rig::peers_with(&["etcd", "etcdctl"]);
-        let ports = [free_ports(), free_ports()];
-        let logs = ["own.log", "upstream.log"].map(|name| folder.join(name));
-        let args = |at: usize, name: &str| {
-            let more = format!("{more} --log-outputs stderr,{}", logs[at].display());
-            flags(&folder.join(name), "https", ports[at], &more)
-        };
-        let mut own = args(0, "own");
-        own.insert(0, "server".to_owned());
-        let etcd = peers.join("etcd");
-        let (a, b) = tokio::join!(
-            started(engram(), own, ports[0]),
-            started(&etcd, args(1, "upstream"), ports[1])
-        );
-        TlsServers { peers, ports, logs, _processes: [a, b] }
-    }
-
+impl EngramAndEtcd {
     /// Runs one etcdctl command against both servers, and returns each exit code and last line of
     /// output.
     async fn run_on_both(&self, who: &str, line: &str) -> [(i32, String); 2] {
         let run_on = |port: u16| {
-            let line = format!(
-                "--endpoints https://127.0.0.1:{port} {who} --dial-timeout 2s --command-timeout \
-                 3s {line}"
-            );
+            let line = format!("--endpoints https://127.0.0.1:{port} {who} {line}");
             async move {
-                let (code, text) = etcdctl(&self.peers, &line).await;
+                let (code, text) = etcdctl(&rig::peers_with(&["etcdctl"]), &line).await;
                 (code, text.lines().last().unwrap_or_default().to_owned())
             }
         };
@@ -73,7 +43,7 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
         server_flags(&server),
         ca.file().display()
     );
-    let both = TlsServers::start(folder.path(), &more).await;
+    let both = EngramAndEtcd::start("https", &more).await;
     let sign = |name: &'static str, serial| {
         ca.sign(&format!("cn-{name}"), &CertificateSpec::local(name, serial))
     };
@@ -128,17 +98,16 @@ async fn the_common_name_of_a_certificate_is_a_user_as_with_etcd() {
 }
 
 /// Puts a key as the given user, and returns the lines that the same user's watch prints.
-async fn watched(both: &TlsServers, port: u16, who: &str) -> Vec<String> {
+async fn watched(both: &EngramAndEtcd, port: u16, who: &str) -> Vec<String> {
     both.run_expecting_same(who, "put allowed/w 1").await;
     let line =
         format!("--endpoints https://127.0.0.1:{port} {who} watch allowed/w --prefix --rev 2");
-    let mut watch = Command::new(both.peers.join("etcdctl"));
-    watch.args(line.split_whitespace()).env_clear().kill_on_drop(true);
-    let mut watch = watch.stdout(std::process::Stdio::piped()).spawn().expect("it starts");
+    let mut watch = command(&rig::peers_with(&["etcdctl"]).join("etcdctl"), &[]);
+    let mut watch = watch.args(line.split_whitespace()).spawn().expect("it starts");
     let mut lines = BufReader::new(watch.stdout.take().expect("piped")).lines();
     let mut seen = Vec::new();
     while seen.len() < 3 {
-        let line = tokio::time::timeout(TIMEOUT, lines.next_line()).await.expect("in time");
+        let line = in_time("a response", lines.next_line()).await;
         seen.push(line.expect("text").expect("it goes on"));
     }
     watch.kill().await.expect("it can be killed");
@@ -148,18 +117,14 @@ async fn watched(both: &TlsServers, port: u16, who: &str) -> Vec<String> {
 /// Sends a range request to the JSON gateway with a user's certificate. Returns the status line and
 /// the body.
 async fn range_by_json(port: u16, ca: &Ca, files: &Files) -> (String, String) {
-    let mut stream = dial(port, ca, Some(files), b"http/1.1").await.expect("let in");
+    let stream = dial_member(port, ca, Some(files), b"http/1.1").await.expect("let in");
     let body = r#"{"key":"YWxsb3dlZC9h"}"#;
     let request = format!(
         "POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {}\r\n\r\n\
          {body}",
         body.len()
     );
-    stream.write_all(request.as_bytes()).await.expect("sent");
-    let mut response = Vec::new();
-    // Accept an end of stream without a TLS close_notify alert.
-    drop(stream.read_to_end(&mut response).await);
-    let response = String::from_utf8_lossy(&response).into_owned();
+    let response = exchange(stream, &request).await;
     let (head, body) = response.split_once("\r\n\r\n").expect("a head");
     (head.lines().next().unwrap_or_default().to_owned(), body.to_owned())
 }
@@ -177,12 +142,13 @@ async fn a_missing_revocation_list_rejects_all_clients_like_etcd() {
         ca.file().display(),
         list.display()
     );
-    let both = TlsServers::start(folder.path(), &more).await;
+    let both = EngramAndEtcd::start("https", &more).await;
     let good = client_flags(&ca.file(), Some(&ca.sign("good", &CertificateSpec::local("good", 2))));
     let put = |code: i32, what: &'static str| {
         let (both, good) = (&both, &good);
         async move {
-            let [own, upstream] = both.run_on_both(good, "put a b").await;
+            let line = if code == 0 { "put a b" } else { REJECTED_PUT };
+            let [own, upstream] = both.run_on_both(good, line).await;
             assert_eq!((own.0, upstream.0), (code, code), "{what}: {own:?} {upstream:?}");
         }
     };
@@ -192,7 +158,7 @@ async fn a_missing_revocation_list_rejects_all_clients_like_etcd() {
     put(1, "the list is gone").await;
     let reason = format!("open {}: no such file or directory", list.display());
     for log in &both.logs {
-        let line = wait_for_log_line(log, &reason).await;
+        let line = wait_for_log_line(log, &[&reason]).await;
         assert!(line.contains(r#""msg":"rejected connection on client endpoint""#), "{line}");
         assert!(line.contains(r#""level":"warn""#), "{line}");
         assert!(line.contains(&format!(r#""error":"{reason}""#)), "{line}");
@@ -208,7 +174,7 @@ async fn a_missing_revocation_list_rejects_all_clients_like_etcd() {
     put(1, "the list names this one").await;
     ca.sign("server", &CertificateSpec::local("server", 7));
     std::fs::write(&server.key, key).expect("written");
-    let [own, _] = both.run_on_both(&good, "put a b").await;
+    let [own, _] = both.run_on_both(&good, REJECTED_PUT).await;
     assert_eq!(own.0, 1, "revoked while a certificate is being exchanged: {own:?}");
     ca.sign("server", &CertificateSpec::local("server", 8));
     ca.revoke(&[]);

@@ -2,46 +2,18 @@
 //! name, for another host), of CAs replaced while a member runs, and of world-readable keys.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::certificates::{Ca, CertificateSpec, Files};
-use crate::support::{Process, engram, free_ports};
-use crate::tls::{
-    client_flags, etcdctl_with_reason, flags, reason, server_flags, started, wait_for_log_line,
-};
+use crate::support::*;
+use crate::tls::{client_flags, etcdctl_with_reason, reason, server_flags};
 
-/// An Engram server and an etcd server with the same flags and files.
-struct MisfitServers {
-    peers: PathBuf,
-    ports: [u16; 2],
-    log: PathBuf,
-    _processes: [Process; 2],
-}
-
-impl MisfitServers {
-    async fn start(folder: &Path, name: &str, peers: &Path, more: &str) -> Self {
-        let ports = [free_ports(), free_ports()];
-        let log = folder.join(format!("{name}.log"));
-        let args = |at: usize, whose: &str, more: &str| {
-            flags(&folder.join(format!("{name}-{whose}")), "https", ports[at], more)
-        };
-        let own = format!("{more} --log-outputs stderr,{}", log.display());
-        let mut own = args(0, "own", &own);
-        own.insert(0, "server".to_owned());
-        let etcd = peers.join("etcd");
-        let (a, b) = tokio::join!(
-            started(engram(), own, ports[0]),
-            started(&etcd, args(1, "upstream", more), ports[1])
-        );
-        MisfitServers { peers: peers.to_owned(), ports, log, _processes: [a, b] }
-    }
-
+impl EngramAndEtcd {
     /// Runs a put with etcdctl against one server, and returns the exit code and output.
     async fn put_to(&self, port: u16, ca: &Path, client: Option<&Files>) -> (i32, String) {
         let line = client_flags(ca, client);
         let line =
             format!("--endpoints https://127.0.0.1:{port} {line} --command-timeout 3s put a b");
-        etcdctl_with_reason(&self.peers, line).await
+        etcdctl_with_reason(&rig::peers_with(&["etcdctl"]), line).await
     }
 
     /// Runs a put against both servers, asserts the same exit code and reason, and returns the
@@ -66,7 +38,6 @@ impl MisfitServers {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like_etcd() {
-    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let usual = CertificateSpec::local("server", 1);
@@ -93,9 +64,10 @@ async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like
         ),
     ];
     let checks = cases.map(|(name, spec, expected)| {
-        let (server, folder, ca, peers) = (ca.sign(name, &spec), folder.path(), &ca, &peers);
+        let server = ca.sign(name, &spec);
+        let ca = &ca;
         async move {
-            let both = MisfitServers::start(folder, name, peers, &server_flags(&server)).await;
+            let both = EngramAndEtcd::start("https", &server_flags(&server)).await;
             let text = both.put(name, &ca.file(), None, 1).await;
             assert!(text.contains(expected), "{name}: {text}");
             let warned = match name {
@@ -104,7 +76,7 @@ async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like
                 // This test's key file is world-readable.
                 _ => "every local user can read this key file",
             };
-            wait_for_log_line(&both.log, warned).await;
+            wait_for_log_line(&both.logs[0], &[warned]).await;
         }
     });
     futures::future::join_all(checks).await;
@@ -113,7 +85,6 @@ async fn members_with_unsuitable_certificates_start_but_clients_reject_them_like
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn unsuitable_client_certificates_are_handled_like_etcd() {
-    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let (ca, other) = (Ca::new(folder.path(), "ca"), Ca::new(folder.path(), "other"));
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
@@ -134,7 +105,7 @@ async fn unsuitable_client_certificates_are_handled_like_etcd() {
         server_flags(&server),
         trusted.display()
     );
-    let both = MisfitServers::start(folder.path(), "clients", &peers, &more).await;
+    let both = EngramAndEtcd::start("https", &more).await;
     let cases = [
         ("not yet valid", &early, 1),
         ("trusted itself, and not yet valid", &itself, 1),
@@ -168,19 +139,18 @@ async fn unsuitable_client_certificates_are_handled_like_etcd() {
 #[tokio::test]
 #[ignore = "needs etcd"]
 async fn world_readable_keys_are_accepted_like_etcd_with_a_warning() {
-    let peers = rig::peers_with(&["etcd", "etcdctl"]);
     let folder = tempfile::tempdir().expect("a folder");
     let ca = Ca::new(folder.path(), "ca");
     let server = ca.sign("server", &CertificateSpec::local("server", 1));
     let mode = |mode| std::fs::set_permissions(&server.key, PermissionsExt::from_mode(mode));
     mode(0o644).expect("set");
-    let both = MisfitServers::start(folder.path(), "open", &peers, &server_flags(&server)).await;
+    let both = EngramAndEtcd::start("https", &server_flags(&server)).await;
     both.put("an open key", &ca.file(), None, 0).await;
-    let line = wait_for_log_line(&both.log, "every local user can read this key file").await;
+    let line = wait_for_log_line(&both.logs[0], &["every local user can read this key file"]).await;
     assert!(line.contains(r#""mode":"644""#), "{line}");
     mode(0o600).expect("set");
-    let both = MisfitServers::start(folder.path(), "closed", &peers, &server_flags(&server)).await;
+    let both = EngramAndEtcd::start("https", &server_flags(&server)).await;
     both.put("a key of its own", &ca.file(), None, 0).await;
-    let log = std::fs::read_to_string(&both.log).expect("read");
+    let log = std::fs::read_to_string(&both.logs[0]).expect("read");
     assert!(!log.contains("can read this key file"), "{log}");
 }

@@ -2,18 +2,21 @@
 //! the role of its own service account.
 
 use controllers::storage::folders::serve_node;
-use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, command, engram, free_ports};
+use crate::support::*;
+
+const FLAGS: &str = "--kubeconfig=pki/controllers.kubeconfig --root-ca-file=pki/ca.crt \
+    --controllers=*,bootstrapsigner,tokencleaner,-scheduler,-simulated-nodes,-nodelifecycle \
+    --use-service-account-credentials --leader-elect=false --allocate-node-cidrs \
+    --cluster-cidr=10.0.0.0/22 --service-cluster-ip-range=10.0.0.0/30 \
+    --load-balancer-range=192.0.2.0/30 --legacy-service-account-token-clean-up-period=1ms";
 
 /// A control plane without nodes or a scheduler. The tests act as the kubelets and the CSI drivers.
 struct BareControlPlane {
     kubectl: Kubectl,
-    port: u16,
-    servers: (ApiServer, Process),
-    folder: TempDir,
+    _api: Server,
+    rig: Rig,
 }
 
 impl BareControlPlane {
@@ -22,50 +25,24 @@ impl BareControlPlane {
     }
 
     async fn start_with(flag: &str) -> Self {
-        let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-        let (store, _) =
-            Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-        let flags = ["--authorization-mode=Node,RBAC", flag];
-        let api = ApiServer::start_with(
-            folder.path(),
-            "api",
-            port,
-            port + 100,
-            &flags.map(str::to_owned),
-        )
-        .await;
-        Self { kubectl: Kubectl::find(&api.kubeconfig), port, servers: (api, store), folder }
+        let rig = Rig::start().await;
+        let (_api, kubectl) = rig.serve(&format!("--authorization-mode=Node,RBAC {flag}")).await;
+        Self { kubectl, _api, rig }
     }
 
-    fn controllers(&self) -> Process {
-        let files = self.folder.path().join("api");
-        let args = [
-            "controllers",
-            &format!("--kubeconfig={}/controllers.kubeconfig", files.display()),
-            &format!("--root-ca-file={}/ca.crt", files.display()),
-            "--controllers=*,bootstrapsigner,tokencleaner,-scheduler,-simulated-nodes,-nodelifecycle",
-            "--use-service-account-credentials",
-            "--leader-elect=false",
-            "--allocate-node-cidrs",
-            "--cluster-cidr=10.0.0.0/22",
-            "--service-cluster-ip-range=10.0.0.0/30",
-            "--load-balancer-range=192.0.2.0/30",
-            "--legacy-service-account-token-clean-up-period=1ms",
-        ];
-        Process { child: command(engram(), &args).spawn().expect("it starts"), port: self.port }
+    async fn controllers(&self) -> Server {
+        self.rig.controllers(FLAGS, "starting").await
     }
 
     /// Applies objects of the core group, each given as its kind and the rest of its fields.
     async fn apply(&self, objects: &[&str]) {
         let documents: Vec<_> =
             objects.iter().map(|it| format!("{{apiVersion: v1, kind: {it}}}")).collect();
-        let (code, text) = self.kubectl.apply(&documents.join("\n---\n")).await;
-        assert_eq!(code, 0, "{text}");
+        apply(&self.kubectl, &documents.join("\n---\n")).await;
     }
 
     async fn until_field(&self, object: &str, path: &str, value: &str) {
-        let line = format!("get {object} -o jsonpath=<{{{path}}}>");
-        self.kubectl.until(&line, &format!("<{value}>")).await;
+        self.kubectl.until_field(object, path, value).await;
     }
 
     async fn set_status(&self, object: &str, status: &str) {
@@ -99,7 +76,7 @@ fn pod_on(node: &str, source: &str) -> String {
 #[ignore = "needs kubectl"]
 async fn a_mounted_disk_is_not_attached_to_a_second_node_even_after_a_restart() {
     let it = BareControlPlane::start().await;
-    let mut controllers = it.controllers();
+    let mut controllers = it.controllers().await;
     it.kubectl.until("get serviceaccounts -o name", "/default").await;
     let claim = format!("PersistentVolumeClaim, metadata: {{name: data}}, spec: {CLAIM_SPEC}");
     let disk = volume("csi: {driver: d.test, volumeHandle: h}");
@@ -115,7 +92,7 @@ async fn a_mounted_disk_is_not_attached_to_a_second_node_even_after_a_restart() 
     controllers.child.kill().await.expect("it ends");
     it.kubectl.ok("delete pod a --force").await;
     it.apply(&[&pod_on("b", source)]).await;
-    let _controllers = it.controllers();
+    let _controllers = it.controllers().await;
     it.kubectl.until("get events", "already exclusively attached").await;
     it.until_field("volumeattachments", "..nodeName", "a").await;
     it.set_status("node a", r#"{"volumesInUse":null}"#).await;
@@ -127,7 +104,7 @@ async fn a_mounted_disk_is_not_attached_to_a_second_node_even_after_a_restart() 
 #[ignore = "needs kubectl"]
 async fn the_volume_of_an_ephemeral_claim_is_recycled_after_its_pod() {
     let it = BareControlPlane::start().await;
-    let _controllers = it.controllers();
+    let _controllers = it.controllers().await;
     it.kubectl.until("get serviceaccounts -o name", "/default").await;
     let disk = volume("hostPath: {path: /nowhere}, persistentVolumeReclaimPolicy: Recycle");
     let source = format!("ephemeral: {{volumeClaimTemplate: {{spec: {CLAIM_SPEC}}}}}");
@@ -145,7 +122,7 @@ async fn the_volume_of_an_ephemeral_claim_is_recycled_after_its_pod() {
 async fn nodes_and_services_get_addresses_from_their_ranges() {
     let it = BareControlPlane::start().await;
     it.apply(&[&node("a"), "Node, metadata: {name: z}, spec: {podCIDR: 10.0.1.0/24}"]).await;
-    let _controllers = it.controllers();
+    let _controllers = it.controllers().await;
     it.until_field("node a", ".spec.podCIDR", "10.0.2.0/24").await;
     it.kubectl.until("describe node a", "node.alpha.kubernetes.io/ttl: 0").await;
 
@@ -202,7 +179,7 @@ async fn bootstrap_tokens_sign_and_unused_or_expired_tokens_are_deleted() {
         &legacy("mounted", "invalid-since"),
     ])
     .await;
-    let _controllers = it.controllers();
+    let _controllers = it.controllers().await;
     let signature =
         "eyJhbGciOiJIUzI1NiIsImtpZCI6ImZ1dHVyZSJ9..taUpz2XLuK03w6kgRB-VgHXwk43gS6VyWtfSYkcgJI8";
     it.until_field(
@@ -222,7 +199,7 @@ async fn bootstrap_tokens_sign_and_unused_or_expired_tokens_are_deleted() {
 async fn load_balancers_keep_their_addresses_and_wait_for_a_free_one() {
     let services = "--service-cluster-ip-range=10.0.0.0/24";
     let it = BareControlPlane::start_with(services).await;
-    let mut controllers = it.controllers();
+    let mut controllers = it.controllers().await;
     let service = |name: &str, rest: &str| {
         let spec = format!("type: LoadBalancer, ports: [{{port: 80}}], {rest}");
         format!("Service, metadata: {{name: {name}}}, spec: {{{spec}}}")
@@ -234,7 +211,7 @@ async fn load_balancers_keep_their_addresses_and_wait_for_a_free_one() {
     controllers.child.kill().await.expect("it ends");
     let taken = service("d", "loadBalancerIP: 192.0.2.2");
     it.apply(&[&service("c", ""), &taken, &service("e", "loadBalancerIP: 192.0.2.3")]).await;
-    let _controllers = it.controllers();
+    let _controllers = it.controllers().await;
     it.kubectl.until("get events", "all addresses of 192.0.2.0/30 are in use").await;
     it.kubectl.until("get events", "another Service has the loadBalancerIP 192.0.2.2").await;
     it.kubectl.until("get events", "is not an address of 192.0.2.0/30").await;
@@ -248,9 +225,9 @@ async fn load_balancers_keep_their_addresses_and_wait_for_a_free_one() {
 #[ignore = "needs kubectl"]
 async fn a_claim_gets_a_folder_on_its_node_which_is_reclaimed_by_the_policy() {
     let it = BareControlPlane::start().await;
-    let _controllers = it.controllers();
-    let root = it.folder.path().join("volumes");
-    let kubeconfig = std::fs::read_to_string(&it.servers.0.kubeconfig).expect("a kubeconfig");
+    let _controllers = it.controllers().await;
+    let root = it.rig.path("volumes");
+    let kubeconfig = std::fs::read_to_string(it.rig.kubeconfig()).expect("a kubeconfig");
     let client = controller_runtime::connect::connect(&kubeconfig, None).await.expect("a client");
     tokio::spawn(serve_node(client, "a".to_owned(), root.clone(), CancellationToken::new()));
     it.apply(&["Node, metadata: {name: a, labels: {kubernetes.io/hostname: a}}"]).await;
@@ -296,7 +273,7 @@ async fn a_condition_without_a_time_does_not_stop_the_controllers() {
     let kubectl = &cluster.kubectl;
     kubectl.ok("create service clusterip web --clusterip=None").await;
     cluster.set_status("service/web", r#"{"conditions":[{"type":"Seen","status":"True"}]}"#).await;
-    let _controllers = cluster.controllers();
+    let _controllers = cluster.controllers().await;
     kubectl.until("get endpoints -o name", "endpoints/web").await;
 }
 
@@ -315,10 +292,10 @@ async fn controllers_remove_a_half_deleted_pod_and_orphaned_endpoints() {
         "spec": {"nodeName": "a", "containers": [{"name": "c", "image": "i"}]},
         "status": {"phase": "Failed"},
     });
-    it.servers.1.put("/registry/pods/default/marked", &marked.to_string()).await;
+    it.rig.store.put("/registry/pods/default/marked", &marked.to_string()).await;
     it.until_field("pods", "..metadata.name", "marked").await;
 
-    let _controllers = it.controllers();
+    let _controllers = it.controllers().await;
     it.until_field("pods", "..metadata.name", "").await;
     it.kubectl.until("get endpoints lost", "NotFound").await;
     it.kubectl.ok("get endpoints lock").await;
@@ -326,17 +303,8 @@ async fn controllers_remove_a_half_deleted_pod_and_orphaned_endpoints() {
 
 #[tokio::test]
 async fn the_api_server_warns_that_it_ignores_a_second_service_range_of_one_family() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let _store = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-    let args = [
-        "apiserver",
-        &format!("--etcd-servers=http://127.0.0.1:{port}"),
-        "--bind-address=127.0.0.1",
-        &format!("--secure-port={}", port + 100),
-        &format!("--cert-dir={}", folder.path().join("api").display()),
-        "--service-cluster-ip-range=10.0.0.0/24,10.1.0.0/24",
-    ];
-    let child = command(engram(), &args).spawn().expect("it starts");
+    let rig = Rig::start().await;
+    let line = rig.apiserver_line("--service-cluster-ip-range=10.0.0.0/24,10.1.0.0/24");
     let warning = "--service-cluster-ip-range: 10.1.0.0/24 is ignored";
-    Process::once_logged(child, port + 100, warning).await;
+    rig.start_until(&line, rig.port, warning).await;
 }

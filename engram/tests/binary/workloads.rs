@@ -3,27 +3,19 @@
 
 use std::path::Path;
 
-use crate::kubernetes::{ApiServer, Kubectl};
-use crate::support::{Process, engram, free_ports};
+use crate::support::*;
 
 /// A pod template whose environment variable contains the characters that Go escapes in JSON.
 const POD: &str = "{metadata: {labels: {app: NAME}}, spec: {containers: [{name: c, image: 'a:1', \
                    env: [{name: E, value: '<&>'}]}]}}";
 const SETS: [&str; 2] = ["statefulset/db", "daemonset/agent"];
 
-async fn start() -> (Kubectl, (Process, tempfile::TempDir)) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &[]).await;
-    (Kubectl::find(&folder.path().join("kubeconfig")), (dev, folder))
-}
-
 async fn create(kubectl: &Kubectl, kind: &str, name: &str, more: &str) {
     let manifest = format!(
         "{{apiVersion: apps/v1, kind: {kind}, metadata: {{name: NAME}}, spec: {{selector: \
          {{matchLabels: {{app: NAME}}}}, template: {POD}, {more}}}}}"
     );
-    let (code, text) = kubectl.apply(&manifest.replace("NAME", name)).await;
-    assert_eq!(code, 0, "{text}");
+    apply(kubectl, &manifest.replace("NAME", name)).await;
 }
 
 async fn create_sets(kubectl: &Kubectl) {
@@ -45,7 +37,7 @@ async fn change_sets(kubectl: &Kubectl, line: &str) {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
-    let (kubectl, _dev) = start().await;
+    let (_folder, _dev, kubectl) = dev_cluster(&[]).await;
     create_sets(&kubectl).await;
     let images = "get pods -o jsonpath={.items[*].spec.containers[0].image}";
     change_sets(&kubectl, "set image SET c=a:2").await;
@@ -62,7 +54,7 @@ async fn kubectl_undoes_the_update_of_a_stateful_set_and_of_a_daemon_set() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn retention_policy_deletes_claims_and_ttl_deletes_finished_jobs() {
-    let (kubectl, _dev) = start().await;
+    let (_folder, _dev, kubectl) = dev_cluster(&[]).await;
     kubectl.ok("create job once --image=a -- true").await;
     kubectl.ok(r#"patch job once -p {"spec":{"ttlSecondsAfterFinished":0}}"#).await;
     kubectl.until("get jobs", "No resources").await;
@@ -83,14 +75,15 @@ async fn retention_policy_deletes_claims_and_ttl_deletes_finished_jobs() {
 #[ignore = "needs kubectl, kubernetes"]
 async fn switching_to_or_from_kube_controller_manager_restarts_no_pod() {
     let peers = rig::peers_with(&["kube-controller-manager"]);
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let (_store, _) = Process::dev(&folder.path().join("store"), port, &["--no-kubernetes"]).await;
-    let api = ApiServer::start(folder.path(), "api", port, port + 100).await;
-    let kubectl = Kubectl::find(&api.kubeconfig);
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("").await;
     let start = |name: &str, program: &Path, arguments: [&str; 2]| {
         let mut command = rig::with_this_thread(program);
-        command.args(arguments).args(["--leader-elect=false", "--kubeconfig"]).arg(&api.kubeconfig);
-        rig::Process::start(name, command, &folder.path().join(name)).expect("it starts")
+        command
+            .args(arguments)
+            .args(["--leader-elect=false", "--kubeconfig"])
+            .arg(rig.kubeconfig());
+        rig::Process::start(name, command, &rig.path(name)).expect("it starts")
     };
     let these = "--controllers=statefulset-controller,daemonset-controller";
     let others = "--controllers=*,-statefulset-controller,-daemonset-controller";
@@ -127,7 +120,7 @@ async fn switching_to_or_from_kube_controller_manager_restarts_no_pod() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn stale_progressing_condition_is_updated_to_name_the_current_replica_set() {
-    let (kubectl, _dev) = start().await;
+    let (_folder, _dev, kubectl) = dev_cluster(&[]).await;
     kubectl.ok("create deployment web --image=web").await;
     kubectl.ok("rollout status deployment/web").await;
     // Write the stale condition that the previous rollout would have left.
@@ -141,7 +134,8 @@ async fn stale_progressing_condition_is_updated_to_name_the_current_replica_set(
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn validation_error_shows_empty_labels_as_they_were_sent() {
-    let (kubectl, _cluster) = start().await;
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("").await;
     for (labels, printed) in [("{}", "{}"), ("null", "null")] {
         let template = POD.replace("{app: NAME}", labels);
         let manifest = format!(
@@ -156,7 +150,8 @@ async fn validation_error_shows_empty_labels_as_they_were_sent() {
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn autoscaler_with_an_empty_policy_list_is_rejected() {
-    let (kubectl, _cluster) = start().await;
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("").await;
     let rejection = "scaleDown.policies: Required value: must specify at least one Policy";
     for (policies, expected) in [("[]", rejection), ("null", "created")] {
         let manifest = format!(

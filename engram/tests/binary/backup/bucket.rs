@@ -13,8 +13,7 @@ use rand::{Rng as _, SeedableRng as _};
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tonic::transport::Channel;
 
 use super::*;
@@ -34,41 +33,26 @@ static DELETIONS: AtomicUsize = AtomicUsize::new(0);
 static SNAPSHOT_READS: AtomicUsize = AtomicUsize::new(0);
 
 /// Starts an S3 server behind a proxy that has the given fault. Returns it with the archive's URL.
-async fn start_bucket(shell: &Shell, fault: Arc<AtomicU8>) -> (Process, String) {
+async fn start_bucket(shell: &Shell, fault: Arc<AtomicU8>) -> (Server, String) {
     let (program, port) = (
         rig::peers_with(&["start-s3"]).join("start-s3"),
         rig::free_port_with(&[1, 2, 3, 4, 5, 6, 7]).expect("free ports"),
     );
     let mut start = command(&program, &["s3", &port.to_string()]);
     start.current_dir(&shell.0).envs(CREDENTIALS).env("PATH", "/usr/bin:/bin");
-    let server = Process::once_logged(start.spawn().expect("it starts"), port, "S3 is ready").await;
-    let proxy = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("s3://backups/a/b?endpoint=http://{}", proxy.local_addr().expect("bound"));
-    tokio::spawn(async move {
-        while let Ok((client, _)) = proxy.accept().await {
-            tokio::spawn(relay(client, port, Arc::clone(&fault)));
+    let server = Server::once_logged(start.spawn().expect("it starts"), port, "S3 is ready").await;
+    let link = Link::with_filter(port, move |direction, bytes| {
+        match (fault.load(Ordering::Relaxed), direction) {
+            (LOSES_REQUESTS, Direction::Request) | (LOSES_RESPONSES, Direction::Response) => {
+                LinkAction::Close
+            }
+            (fault, _) if is_forbidden(fault, bytes) => {
+                LinkAction::Reply(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n")
+            }
+            _ => LinkAction::Forward,
         }
     });
-    (server, url)
-}
-
-async fn relay(mut client: TcpStream, port: u16, fault: Arc<AtomicU8>) -> std::io::Result<()> {
-    let mut server = TcpStream::connect(("127.0.0.1", port)).await?;
-    client.set_nodelay(true).and(server.set_nodelay(true))?;
-    let (mut request, mut response) = (vec![0; 65_536], vec![0; 65_536]);
-    loop {
-        let (bytes, to, lost_in) = tokio::select! {
-            read = client.read(&mut request) => (&request[..read?], &mut server, LOSES_REQUESTS),
-            read = server.read(&mut response) => (&response[..read?], &mut client, LOSES_RESPONSES),
-        };
-        if bytes.is_empty() || fault.load(Ordering::Relaxed) == lost_in {
-            return Ok(());
-        }
-        if is_forbidden(fault.load(Ordering::Relaxed), bytes) {
-            return client.write_all(b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n").await;
-        }
-        to.write_all(bytes).await?;
-    }
+    (server, format!("s3://backups/a/b?endpoint={}", loopback_url(link.await.port)))
 }
 
 fn is_forbidden(fault: u8, request: &[u8]) -> bool {
@@ -131,7 +115,7 @@ async fn a_hundred_revisions_restore_to_their_hashes_despite_killed_leaders_and_
     let mut members = join_all((0..3).map(|at| shell.member(&ports, at, &flags))).await;
     shell.until(&format!("backup list {url}"), "TIMELINE").await;
     shell.fails(&format!("backup list {}", url.replace("backups", "none")), "(NoSuchBucket)").await;
-    let channels = join_all(members.iter().map(Process::channel)).await;
+    let channels = join_all(members.iter().map(Server::channel)).await;
     let (mut random, mut hashes, rounds) = (StdRng::seed_from_u64(1), Vec::new(), Cell::new(0));
     let load = async {
         loop {
@@ -141,20 +125,15 @@ async fn a_hundred_revisions_restore_to_their_hashes_despite_killed_leaders_and_
             );
             hashes.extend(change_and_hash(channel, &mut random, key).await);
             rounds.set(hashes.len());
-            rig::pause::pause(Duration::from_millis(30)).await;
+            pause(Duration::from_millis(30)).await;
         }
     };
     let write_more = async || {
         let before = rounds.get();
         wait_until("writes", async || rounds.get() > before + 20).await;
     };
-    let wait_for_archive = async |member: &Process| {
-        let revision = member
-            .kv()
-            .await
-            .range(pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() })
-            .await;
-        let revision = revision.unwrap().into_inner().header.unwrap().revision;
+    let wait_for_archive = async |member: &Server| {
+        let revision = member.status().await.header.unwrap().revision;
         shell
             .until(
                 &format!("backup restore {url} --revision={revision} --output={}", now()),

@@ -38,8 +38,8 @@ async fn a_fork_runs_the_workloads_but_calls_no_server_and_accepts_no_credential
     let (archive, ports) =
         (format!("--from={}/archive", original.folder().display()), free_ports());
     for (round, flags) in [&[&*archive][..], &[]].into_iter().enumerate() {
-        let (mut fork, _) = Process::dev(&shell.path("fork"), ports, flags).await;
-        let copy = Kubectl::find(&shell.path("fork/kubeconfig"));
+        let (mut fork, _) = start_dev(&shell.path("fork"), ports, flags).await;
+        let copy = Kubectl::new(&shell.path("fork/kubeconfig"));
         copy.ok("rollout status deployment/web").await;
         assert_eq!(copy.ok("get secret vault -o jsonpath={.data.key}").await, "YWJj");
         copy.ok(&format!("create service clusterip s{round} --tcp=80")).await;
@@ -62,13 +62,13 @@ async fn a_fork_runs_the_workloads_but_calls_no_server_and_accepts_no_credential
         fork.stop(Signal::TERM).await;
     }
     shell.fails("dev --from=snapshot --data-dir=fork", "holds a cluster").await;
-    let _fork = Process::dev(
+    let _fork = start_dev(
         &shell.path("second"),
         ports,
         &[&format!("--from={}", shell.path("snapshot").display())],
     )
     .await;
-    let copy = Kubectl::find(&shell.path("second/kubeconfig"));
+    let copy = Kubectl::new(&shell.path("second/kubeconfig"));
     copy.ok("rollout status deployment/web").await;
     copy.ok("create service nodeport low --tcp=80 --node-port=20081").await;
     assert!(trap.set_nonblocking(true).and_then(|()| trap.accept()).is_err());

@@ -11,27 +11,30 @@ mod workloads;
 
 use std::path::Path;
 
-use crate::cluster::rig::wait_until;
-use crate::kubernetes::Kubectl;
-use crate::shell::{CREDENTIALS, Shell, assert_lines, identity};
-use crate::support::{Process, command, free_ports};
+use crate::support::*;
 
 impl Shell {
+    /// Starts an API server that reads its history from the folder `archive`.
+    async fn apiserver(&self, store: u16, port: u16, flags: &str) -> (Server, Kubectl) {
+        let line = format!(
+            "apiserver --etcd-servers=http://127.0.0.1:{store} --bind-address=127.0.0.1 \
+             --secure-port={port} --cert-dir=api --history-url=archive {flags}"
+        );
+        let child = self.command(&line).spawn().expect("it starts");
+        let server = Server::once_logged(child, port, "ready to serve").await;
+        (server, Kubectl::new(&self.path("api/admin.kubeconfig")))
+    }
+
     /// Starts `engram dev --history`, and waits for its first snapshot.
-    async fn dev(&self) -> (Process, Kubectl) {
-        let (dev, _) = Process::dev(&self.path("dev"), free_ports(), &["--history"]).await;
+    async fn dev(&self) -> (Server, Kubectl) {
+        let (dev, _) = start_dev(&self.path("dev"), free_ports(), &["--history"]).await;
         self.until("backup list dev/n1/archive", "TIMELINE").await;
-        (dev, Kubectl::find(&self.path("dev/kubeconfig")))
+        (dev, Kubectl::new(&self.path("dev/kubeconfig")))
     }
 }
 
 fn now() -> String {
     archive::format_time(archive::now_ms())
-}
-
-async fn apply(kubectl: &Kubectl, manifest: &str) {
-    let (code, text) = kubectl.apply(manifest).await;
-    assert_eq!(code, 0, "{text}");
 }
 
 /// Defines the kind Widget, and creates the Widget `w`.

@@ -29,7 +29,7 @@ async fn kubectl_reads_a_past_time_but_cannot_change_it() {
 
     std::fs::write(shell.path("then"), shell.ok(&format!("past kubeconfig --at={then}")).await)
         .unwrap();
-    let past = Kubectl::find(&shell.path("then"));
+    let past = Kubectl::new(&shell.path("then"));
     assert_lines(&past.ok("config current-context").await, &[&format!("@{then}")]);
     assert_lines(&shell.ok("past --kubeconfig=then history cm/c").await, &history);
     assert_lines(&shell.ok("past history cm/none").await, &["when the archive begins"]);

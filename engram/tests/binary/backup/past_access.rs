@@ -4,11 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::kubernetes::ApiServer;
 
 const POLICY: &str = "{apiVersion: audit.k8s.io/v1, kind: Policy, omitStages: [RequestReceived],
     rules: [{level: Metadata, resources: [{resources: [secrets]}]}, {level: RequestResponse}]}";
@@ -29,7 +26,7 @@ const MARKER: &str = "lost-on-the-way";
 
 /// A store and an audited API server, without controllers. `ann` is an impersonated user.
 struct AuditedCluster {
-    _processes: [Process; 2],
+    _processes: [Server; 2],
     shell: Shell,
     kubectl: Kubectl,
     /// While it is set, a connection to the store breaks when it carries [`MARKER`].
@@ -41,10 +38,14 @@ impl AuditedCluster {
         let (shell, port) = (Shell::new(), free_ports());
         let store = shell.member(&[port], 0, "--backup-url=archive").await;
         shell.until("backup list archive", "TIMELINE").await;
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let proxy = listener.local_addr().expect("an address").port();
-        let is_lossy = Arc::default();
-        tokio::spawn(forward(listener, port, Arc::clone(&is_lossy)));
+        let is_lossy = Arc::<AtomicBool>::default();
+        let is_armed = Arc::clone(&is_lossy);
+        let link = Link::with_filter(port, move |direction, bytes| {
+            let is_lost = direction == Direction::Request
+                && is_armed.load(Ordering::Relaxed)
+                && String::from_utf8_lossy(bytes).contains(MARKER);
+            if is_lost { LinkAction::Close } else { LinkAction::Forward }
+        });
         for (name, text) in [
             ("policy", POLICY.to_owned()),
             ("webhook", WEBHOOK.replace("PORT", &port.to_string())),
@@ -52,20 +53,15 @@ impl AuditedCluster {
         ] {
             std::fs::write(shell.path(name), text).expect("written");
         }
-        let flags = [
-            format!("--history-url={}", shell.path("archive").display()),
-            format!("--audit-policy-file={}", shell.path("policy").display()),
-            format!("--audit-log-path={}", shell.path("audit").display()),
-            format!("--authorization-config={}", shell.path("authorizers").display()),
-        ];
-        let api = ApiServer::start_with(shell.0.path(), "api", proxy, port + 300, &flags).await;
-        let kubectl = Kubectl::find(&api.kubeconfig);
+        let flags = "--audit-policy-file=policy --audit-log-path=audit \
+                     --authorization-config=authorizers";
+        let (api, kubectl) = shell.apiserver(link.await.port, port + 300, flags).await;
         kubectl.until("get namespace default", "Active").await;
         let config = kubectl.ok("config view --raw -o json").await;
         let mut config: Value = serde_json::from_str(&config).expect("JSON");
         config["users"][0]["user"]["as"] = "ann".into();
         std::fs::write(shell.path("api/ann"), config.to_string()).expect("written");
-        Self { _processes: [api.process, store], shell, kubectl, is_lossy }
+        Self { _processes: [api, store], shell, kubectl, is_lossy }
     }
 
     /// Gives Ann a right in a namespace, or everywhere if that is empty.
@@ -110,33 +106,6 @@ impl AuditedCluster {
             Vec::from_iter(values.map(Value::to_string)).join(" ").replace('"', "") + "\n"
         };
         events.filter(|it| it["impersonatedUser"]["username"] == "ann").map(describe).collect()
-    }
-}
-
-async fn forward(listener: TcpListener, port: u16, is_lossy: Arc<AtomicBool>) {
-    while let Ok((mut client, _)) = listener.accept().await {
-        let is_lossy = Arc::clone(&is_lossy);
-        tokio::spawn(async move {
-            let mut store = TcpStream::connect(("127.0.0.1", port)).await?;
-            client.set_nodelay(true).and(store.set_nodelay(true))?;
-            let (mut from_client, mut to_client) = client.split();
-            let (mut from_store, mut to_store) = store.split();
-            let requests = async {
-                let mut buffer = vec![0; 1 << 16];
-                while let count @ 1.. = from_client.read(&mut buffer).await? {
-                    let is_marked = String::from_utf8_lossy(&buffer[..count]).contains(MARKER);
-                    if is_marked && is_lossy.load(Ordering::Relaxed) {
-                        break;
-                    }
-                    to_store.write_all(&buffer[..count]).await?;
-                }
-                std::io::Result::Ok(())
-            };
-            tokio::select! {
-                result = requests => result,
-                result = tokio::io::copy(&mut from_store, &mut to_client) => result.map(drop),
-            }
-        });
     }
 }
 

@@ -202,7 +202,7 @@ async fn the_garbage_collector_and_quotas_follow_a_definition_to_its_next_versio
     create_dependent(&kubectl, "v1", "w", "old").await;
     // The controllers discover the first version at their start.
     dev.stop(rustix::process::Signal::TERM).await;
-    let (_dev, _) = Process::dev(&shell.path("dev"), dev.port, &[]).await;
+    let (_dev, _) = start_dev(&shell.path("dev"), dev.port, &[]).await;
     kubectl.ok("create quota limit --hard=count/widgets.example.com=5").await;
     kubectl.until("get quota", "1/5").await;
     serve_only_v2(&kubectl).await;
@@ -271,14 +271,7 @@ async fn an_undeletion_waits_for_a_restart_of_kubernetes_own_garbage_collector()
     let (shell, port) = (Shell::new(), free_ports());
     let _store = shell.member(&[port], 0, "--backup-url=archive").await;
     shell.until("backup list archive", "TIMELINE").await;
-    let line = format!(
-        "apiserver --etcd-servers=http://127.0.0.1:{port} --bind-address=127.0.0.1 \
-         --secure-port={} --cert-dir=api --history-url=archive",
-        port + 300
-    );
-    let child = shell.command(&line).spawn().expect("it starts");
-    let _server = Process::once_logged(child, port + 300, "ready to serve").await;
-    let kubectl = Kubectl::find(&shell.path("api/admin.kubeconfig"));
+    let (_server, kubectl) = shell.apiserver(port, port + 300, "").await;
     kubectl.until("get namespaces", "kube-system").await;
     kubectl.until("create serviceaccount ci", "created").await;
     kubectl.ok("create configmap settings").await;

@@ -5,7 +5,8 @@ use std::fs;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
-use super::rig::{TestServer, start_cluster, wait_until};
+use super::rig::{TestServer, start_cluster};
+use crate::support::*;
 
 const HOLDER: &str =
     "-n kube-system get lease kube-controller-manager -o jsonpath={.spec.holderIdentity}";
@@ -79,7 +80,7 @@ async fn init_and_join_can_be_repeated_after_a_kill_at_each_step() {
             server.spawn(&line);
             while !server.folder().join(step).exists() {
                 assert!(!server.has_exited(), "before {step}");
-                tokio::task::yield_now().await;
+                rig::pause::pause_here(std::time::Duration::from_micros(200));
             }
             server.kill().await;
         }

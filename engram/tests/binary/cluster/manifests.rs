@@ -4,7 +4,8 @@ use std::fs;
 
 use serde_json::json;
 
-use super::rig::{TestServer, start_cluster, wait_until};
+use super::rig::{TestServer, start_cluster};
+use crate::support::*;
 
 const EVENTS: &str = "get events -n kube-system --field-selector source=engram-manifests";
 /// Each object comes before the object that it needs.

@@ -3,10 +3,13 @@
 use std::fs;
 use std::net::TcpListener;
 
-use super::rig::{TestServer, start_cluster, wait_until};
+use super::rig::{TestServer, start_cluster};
+use crate::support::*;
 
-const CLOCK_SOURCE: &str =
-    concat!(env!("CARGO_MANIFEST_DIR"), "/../jepsen-like-tests/machines/cluster/node/wrong-clock.c");
+const CLOCK_SOURCE: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/../jepsen-like-tests/machines/cluster/node/wrong-clock.c"
+);
 
 /// Asserts that a command fails with a message, and leaves no folder behind.
 async fn assert_rejected(server: &TestServer, line: &str, message: &str) {

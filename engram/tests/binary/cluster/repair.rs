@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use super::rig::{TestServer, start_cluster, wait_until};
+use super::rig::{TestServer, start_cluster};
+use crate::support::*;
 
 /// Waits until the server has been repaired for this reason, and has the data again.
 async fn wait_for_repair(server: &mut TestServer, reason: &str) {

@@ -2,21 +2,16 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::kubernetes::Kubectl;
-use crate::support::{self, Process, engram};
-
-/// The timeout for a step, which may include the start of a control plane on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+use crate::support::*;
 
 /// One machine with its server, which need not be running. Dropping it kills the server.
 pub(crate) struct TestServer {
-    pub(crate) process: Option<Process>,
+    pub(crate) process: Option<Server>,
     pub(crate) name: String,
     pub(crate) address: &'static str,
     /// The API port. The client port and the peer port follow it.
@@ -31,6 +26,9 @@ pub(crate) async fn start_cluster<const N: usize>(init_flags: &str) -> [TestServ
     let mut servers = std::array::from_fn(|index| TestServer::new(&format!("s{}", index + 1)));
     let (first, others) = servers.split_first_mut().expect("at least one server");
     first.start(&format!("init {} {init_flags}", first.flags())).await;
+    if others.is_empty() {
+        return servers;
+    }
     let join = first.invite().await;
     for server in others.iter_mut() {
         server.spawn(&format!("{join} {}", server.flags()));
@@ -39,15 +37,6 @@ pub(crate) async fn start_cluster<const N: usize>(init_flags: &str) -> [TestServ
         server.wait_until_ready().await;
     }
     servers
-}
-
-/// Repeats a check until it returns true.
-pub(crate) async fn wait_until(description: &str, mut check: impl AsyncFnMut() -> bool) {
-    let (began, mut pulse) = (Instant::now(), tokio::time::interval(Duration::from_millis(50)));
-    while !check().await {
-        assert!(began.elapsed() < TIMEOUT, "timed out waiting for: {description}");
-        pulse.tick().await;
-    }
 }
 
 impl TestServer {
@@ -88,7 +77,7 @@ impl TestServer {
     pub(crate) fn spawn(&mut self, line: &str) {
         let file = |name| File::create(self.home.path().join(name)).expect("created");
         let child = self.command(line).stdout(file("stdout")).stderr(file("stderr")).spawn();
-        self.process = Some(Process { child: child.expect("it starts"), port: self.port + 1 });
+        self.process = Some(Server { child: child.expect("it starts"), port: self.port + 1 });
     }
 
     /// Starts `engram cluster LINE` in the background, and returns its banner.
@@ -112,8 +101,7 @@ impl TestServer {
 
     /// Waits until the background process exits, and returns its exit code.
     pub(crate) async fn wait_for_exit(&mut self) -> Option<i32> {
-        wait_until("the exit", async || self.has_exited()).await;
-        self.process.take().expect("it was started").child.wait().await.expect("a child").code()
+        self.process.take().expect("it was started").wait_for_exit().await.code()
     }
 
     /// Stops the server gracefully, and asserts that it succeeds.
@@ -133,7 +121,7 @@ impl TestServer {
 
     /// Runs `engram cluster LINE`, and returns its exit code and combined output.
     pub(crate) async fn run(&self, line: &str) -> (i32, String) {
-        run_to_end(&mut self.command(line)).await
+        run_combined(&mut self.command(line)).await
     }
 
     pub(crate) async fn ok(&self, line: &str) -> String {
@@ -169,8 +157,8 @@ impl TestServer {
             self.address,
             self.port + 1
         );
-        let mut command = support::command(engram(), &line.split_whitespace().collect::<Vec<_>>());
-        run_to_end(command.current_dir(self.folder().join("pki"))).await
+        let mut command = command(engram(), &line.split_whitespace().collect::<Vec<_>>());
+        run_combined(command.current_dir(self.folder().join("pki"))).await
     }
 
     /// Removes a store member, which is possible once the others have been connected for 5 s.
@@ -190,11 +178,11 @@ impl TestServer {
     }
 
     pub(crate) fn kubectl(&self) -> Kubectl {
-        Kubectl::find(&self.folder().join("kubeconfig"))
+        Kubectl::new(&self.folder().join("kubeconfig"))
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = support::command(engram(), &["cluster"]);
+        let mut command = command(engram(), &["cluster"]);
         command.args(line.split_whitespace()).env("ENGRAM_CLUSTER_DIR", self.folder());
         command.envs(self.environment.clone()).current_dir(self.home.path());
         command
@@ -204,17 +192,8 @@ impl TestServer {
 impl Drop for TestServer {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let log = self.read("stderr");
-            let lines: Vec<&str> = log.lines().collect();
-            let last = lines[lines.len().saturating_sub(15)..].join("\n");
+            let last = rig::tail(&self.home.path().join("stderr"));
             eprintln!("The log of {} ends with:\n{last}", self.name);
         }
     }
-}
-
-async fn run_to_end(command: &mut Command) -> (i32, String) {
-    let output = tokio::time::timeout(TIMEOUT, command.output()).await;
-    let output = output.unwrap_or_else(|_| panic!("{command:?} hangs")).expect("it runs");
-    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    (output.status.code().unwrap_or(-1), text)
 }

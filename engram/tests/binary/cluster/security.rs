@@ -4,16 +4,13 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
-use credentials::reload::{FileReader, PairFiles};
-use credentials::{ServerTrust, pem};
-use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ServerConfig};
+use rig::x509::Pair;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
 use super::rig::{TestServer, start_cluster};
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
@@ -49,20 +46,13 @@ async fn kubernetes_is_secure_and_complete_by_default() {
     assert!(tokens.iter().all(|token| !log.contains(token.split('.').nth(1).expect("a secret"))));
 }
 
-pub(super) fn read_pair(server: &TestServer, name: &str) -> CertifiedKey {
-    let path = server.folder().join("pki").join(name);
-    let files = PairFiles { certificate: path.clone(), key: path };
-    FileReader::default().read_pair(&files).expect("a pair")
+pub(super) fn read_pair(server: &TestServer, name: &str) -> Pair {
+    Pair::read(&server.folder().join("pki").join(name))
 }
 
 /// Sends a call that only servers may make, padded to `length` bytes, and returns the response.
 async fn call(server: &TestServer, first_byte: u8, pem: Option<&str>, length: usize) -> String {
-    let trust = Arc::new(ServerTrust::anyone(Arc::new(default_provider())));
-    let builder = ClientConfig::builder().dangerous().with_custom_certificate_verifier(trust);
-    let config = match pem.map(|name| SingleCertAndKey::from(read_pair(server, name))) {
-        Some(pair) => builder.with_client_cert_resolver(Arc::new(pair)),
-        None => builder.with_no_client_auth(),
-    };
+    let config = client_config(None, pem.map(|name| read_pair(server, name)).as_ref());
     let mut socket = TcpStream::connect((server.address, server.port)).await.expect("open");
     socket.write_u8(first_byte).await.expect("sent");
     let (name, mut response) = (server.address.try_into().expect("a name"), Vec::new());
@@ -92,17 +82,14 @@ async fn management_calls_need_a_certificate_of_the_peer_ca() {
 async fn token_is_not_sent_to_a_server_that_the_pinned_ca_has_not_signed() {
     let ([first], second) = (start_cluster("--store-only").await, TestServer::new("s2"));
     let mut pair = read_pair(&first, "store.pem");
-    let ca = first.read("cluster/pki/peer-ca.crt");
-    pair.cert.extend(pem::certificates(ca.as_bytes()).expect("a CA"));
-    let config = ServerConfig::builder().with_no_client_auth();
-    let config = config.with_cert_resolver(Arc::new(SingleCertAndKey::from(pair)));
+    pair.certificate += &first.read("cluster/pki/peer-ca.crt");
     let mock = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("https://{}", mock.local_addr().expect("an address"));
     let line = format!("{} {}", first.invite().await.replace(&first.url(), &url), second.flags());
     let receive = async {
         let (mut socket, _) = mock.accept().await.expect("a connection");
         socket.read_u8().await.expect("the first byte");
-        if let Ok(mut stream) = TlsAcceptor::from(Arc::new(config)).accept(socket).await {
+        if let Ok(mut stream) = tls_acceptor(&pair).accept(socket).await {
             stream.read_u8().await.expect_err("no request is sent");
         }
     };

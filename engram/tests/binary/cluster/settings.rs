@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use super::rig::{TestServer, start_cluster, wait_until};
+use super::rig::{TestServer, start_cluster};
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]

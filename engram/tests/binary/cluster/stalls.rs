@@ -2,8 +2,9 @@
 
 use serde_json::json;
 
-use super::rig::{start_cluster, wait_until};
-use crate::scheduler::{apply, pod};
+use super::rig::start_cluster;
+use crate::scheduler::pod;
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]

@@ -7,14 +7,12 @@ mod switch;
 use futures::{StreamExt as _, stream};
 use proto::etcdserverpb as pb;
 
-use crate::cluster::rig::wait_until;
-use crate::shell::{Shell, assert_lines, identity};
-use crate::support::{Process, command, free_ports};
+use crate::support::*;
 
 /// A cluster of one member, and the commands for it.
 struct Side {
     shell: Shell,
-    process: Process,
+    process: Server,
     /// Flags for each `ctl` command.
     login: &'static str,
 }
@@ -26,22 +24,9 @@ impl Side {
     }
 
     async fn etcd() -> Self {
-        let (shell, port) = (Shell::new(), free_ports());
-        let line = format!(
-            "{} --listen-client-urls=http://127.0.0.1:{port} --unsafe-no-fsync \
-             --advertise-client-urls=http://127.0.0.1:{port} \
-             --listen-peer-urls=http://127.0.0.1:{}",
-            identity(&[port], 0),
-            port + 1
-        );
-        let program = rig::peers_with(&["etcd"]).join("etcd");
-        let child =
-            command(&program, &Vec::from_iter(line.split(' '))).current_dir(&shell.0).spawn();
-        Self {
-            process: Process::once_logged(child.expect("it starts"), port, "ready to serve").await,
-            shell,
-            login: "",
-        }
+        let shell = Shell::new();
+        let spec = MemberSpec::single(&shell.path("etcd"), free_ports()).with("--unsafe-no-fsync");
+        Self { process: spec.start(&etcd()).await, shell, login: "" }
     }
 
     fn url(&self) -> String {

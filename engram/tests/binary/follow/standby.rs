@@ -1,7 +1,6 @@
 //! Tests the copy of a source, and the calls that are forwarded to it.
 
 use super::*;
-use crate::config::plain_http;
 
 #[tokio::test]
 #[ignore = "needs etcd"]
@@ -130,13 +129,7 @@ async fn a_cluster_with_data_or_with_unusable_flags_does_not_start_to_follow() {
     used.ok("put a 1").await;
     used.fails("follow switch", "has no source").await;
     used.process.kill().await;
-    let (url, port) = (used.url(), used.process.port);
-    let start = format!(
-        "server {} --listen-client-urls={url} --advertise-client-urls={url} \
-         --listen-peer-urls=http://127.0.0.1:{}",
-        identity(&[port], 0),
-        port + 1
-    );
+    let start = member_line(&[used.process.port], 0);
     for (flags, message) in [
         (used.follow_flags(""), "needs an empty cluster"),
         ("--follow=,".to_owned(), "must name the client URLs"),

@@ -3,8 +3,7 @@
 use serde_json::{Value, json};
 
 use super::login::{LoginRig, MockCall, review_response};
-use super::rig::eventually;
-use super::x509::to_base64;
+use crate::support::*;
 
 const FLAGS: &str =
     "--admission-control-config-file=admission.yaml --disable-admission-plugins=ServiceAccount";

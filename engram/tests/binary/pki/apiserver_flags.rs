@@ -4,14 +4,13 @@
 use std::time::Instant;
 
 use credentials::Certificate;
+use rig::x509::{Issuer, cn};
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::distributions::sections;
-use super::rig::{Rig, dial, dial_name, eventually, read_kubeconfig};
-use super::x509::{Issuer, cn};
-use crate::support::{Process, command, engram, run};
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubernetes"]
@@ -43,8 +42,8 @@ async fn server_is_not_ready_but_keeps_serving_during_the_shutdown_delay() {
     let server = rig.apiserver("--shutdown-delay-duration=1h").await;
     assert_eq!(rig.admin().await.get("/readyz").await.0, 200);
     server.signal(Signal::TERM);
-    let is_failing = async || (rig.admin().await.get("/readyz").await.0 == 500).then_some(());
-    eventually("the server is not ready", is_failing).await;
+    let is_failing = async || rig.admin().await.get("/readyz").await.0 == 500;
+    wait_until("the server is not ready", is_failing).await;
     for path in ["/healthz", "/livez", "/api/v1/namespaces"] {
         assert_eq!(rig.admin().await.get(path).await.0, 200, "{path}");
     }
@@ -73,8 +72,8 @@ async fn new_requests_get_429_until_the_running_requests_have_finished() {
     slow.write_all(head.as_bytes()).await.expect("sent");
     slow.read_u8().await.expect("the server waits for the body");
     server.signal(Signal::TERM);
-    let is_rejected = async || (rig.admin().await.get("/api").await.0 == 429).then_some(());
-    eventually("new requests get 429", is_rejected).await;
+    let is_rejected = async || rig.admin().await.get("/api").await.0 == 429;
+    wait_until("new requests get 429", is_rejected).await;
     assert_eq!(rig.admin().await.get("/livez").await.0, 200);
     slow.write_all(body.as_bytes()).await.expect("sent");
     let mut response = String::new();
@@ -124,8 +123,8 @@ async fn server_with_an_advertised_address_restarts_on_a_full_store() {
     let flags = "--advertise-address=192.0.2.1";
     rig.apiserver(flags).await.stop(Signal::TERM).await;
     rig.store.stop(Signal::TERM).await;
-    let full = ["server", &format!("--min-free-disk-bytes={}", 1_u64 << 60)];
-    rig.store = Process::server(engram(), &full, &rig.path("store"), rig.store.port).await;
+    let full = format!("--min-free-disk-bytes={}", 1_u64 << 60);
+    rig.store = start_member(&rig.path("store"), rig.store.port, &full).await;
     let _server = rig.apiserver(flags).await;
     assert_eq!(rig.admin().await.get("/readyz").await.0, 200);
 }
@@ -146,7 +145,7 @@ async fn server_name_selects_the_serving_certificate() {
         ("c.example", "named"),
         ("d.test", "named"),
     ] {
-        let stream = dial_name(name, rig.port, None, None).await;
+        let stream = connect_tls(client_config(None, None), name, rig.port).await.expect(name);
         let chain = stream.get_ref().1.peer_certificates().expect("a chain");
         assert_eq!(Certificate::from_der(&chain[0]).expect(name).subject.common_name(), expected);
     }
@@ -184,7 +183,7 @@ async fn overridden_resources_are_stored_encrypted_and_compacted_in_their_own_st
         assert_eq!(api.get(path).await.1["items"][0]["metadata"]["name"], "a", "{path}");
     }
     other.store.stop(Signal::KILL).await;
-    let is_failing = async || (api.get("/readyz").await.0 == 500).then_some(());
-    eventually("the server is not ready", is_failing).await;
+    let is_failing = async || api.get("/readyz").await.0 == 500;
+    wait_until("the server is not ready", is_failing).await;
     assert_eq!(api.get("/api/v1/namespaces").await.0, 200);
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use super::login::{LoginRig, MockCall};
-use super::rig::eventually;
+use crate::support::*;
 
 /// Starts a server that records one event for each request of `ann`, at the stage `stage`.
 async fn start(login: &mut LoginRig, stage: &str, flags: &str) {

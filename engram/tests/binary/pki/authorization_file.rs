@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::login::LoginRig;
 use super::review_webhooks::{authorize, read_as_ann};
-use super::rig::eventually;
+use crate::support::*;
 
 const FILE: &str = "--authorization-config=authorization.yaml";
 
@@ -58,8 +58,8 @@ async fn failure_policy_applies_to_errors_and_timeouts_and_is_reloaded() {
         assert_eq!(read_as_ann(&login, name).await, wanted, "{name}");
     }
     write_file(&login, &[webhook(&login, "NoOpinion", &[]), mode("AlwaysAllow")]);
-    let is_allowed = async || (read_as_ann(&login, "broken").await == 404).then_some(());
-    eventually("the file is reloaded", is_allowed).await;
+    let is_allowed = async || read_as_ann(&login, "broken").await == 404;
+    wait_until("the file is reloaded", is_allowed).await;
 }
 
 #[tokio::test]
@@ -87,8 +87,8 @@ async fn authorization_file_with_rbac_creates_the_default_roles_and_can_gain_a_w
     assert_eq!(login.get("ann", "/apis").await.0, 200);
     assert_eq!(read_as_ann(&login, "allowed").await, 403);
     write_file(&login, &[mode("Node"), mode("RBAC"), webhook(&login, "Deny", &[])]);
-    let is_allowed = async || (read_as_ann(&login, "allowed").await == 404).then_some(());
-    eventually("the webhook is added", is_allowed).await;
+    let is_allowed = async || read_as_ann(&login, "allowed").await == 404;
+    wait_until("the webhook is added", is_allowed).await;
     login.take_calls();
     assert_eq!(login.get("ann", "/apis").await.0, 200);
     assert_eq!(login.take_calls().len(), 0, "RBAC keeps its rules");

@@ -1,15 +1,15 @@
 //! Tests which files the API server creates, keeps, renews and trusts in `--cert-dir`.
 
 use credentials::Certificate;
+use rig::x509::{DAY, Issuer, Pair, cn, now, org};
 use serde_json::{Value, json};
 
-use super::rig::{Client, Rig, eventually, read_kubeconfig};
-use super::x509::{DAY, Issuer, Pair, cn, now, org, to_base64};
+use crate::support::*;
 
 const ADMIN: &str = "engram-admin system:masters";
 
 /// Starts a server, and checks that it did not change the existing files in the certificate folder.
-async fn start_without_changes(rig: &Rig, flags: &str) -> crate::support::Process {
+async fn start_without_changes(rig: &Rig, flags: &str) -> Server {
     let before = rig.cert_dir();
     let server = rig.apiserver(flags).await;
     let after = rig.cert_dir();
@@ -111,8 +111,8 @@ async fn the_generated_certificate_for_kubelets_may_only_call_kubelets() {
     let exec = json!({"verb": "create", "resource": "nodes", "subresource": "proxy"});
     let review = json!({"spec": {"resourceAttributes": exec}});
     let line = "POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
-    eventually("the certificate may call kubelets", async || {
-        (client.send(line, &[], &review).await.1["status"]["allowed"] == true).then_some(())
+    wait_until("the certificate may call kubelets", async || {
+        client.send(line, &[], &review).await.1["status"]["allowed"] == true
     })
     .await;
 }
@@ -179,7 +179,7 @@ async fn servers_that_start_together_share_a_certificate_with_all_their_names() 
         let port = rig.port + number;
         let line = line.replace(&format!("port={}", rig.port), &format!("port={port}"));
         let child = rig.command(&line).spawn().expect("it starts");
-        crate::support::Process::once_logged(child, port, "ready to serve")
+        Server::once_logged(child, port, "ready to serve")
     };
     let _servers = tokio::join!(start(0), start(1), start(100));
     let pem = std::fs::read_to_string(rig.path("pki/apiserver.crt")).expect("a file");

@@ -7,12 +7,11 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt as _;
 
-use super::rig::{Client, Rig, dial, eventually, read_kubeconfig};
-use crate::support::{Process, TIMEOUT};
+use crate::support::*;
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 
-async fn start_with_audit(rig: &Rig) -> Process {
+async fn start_with_audit(rig: &Rig) -> Server {
     let rules =
         "[{level: Metadata, verbs: [create]}, {level: Metadata, nonResourceURLs: [/version]}]";
     let policy = format!(
@@ -56,9 +55,7 @@ async fn writes_of_disconnected_clients_are_all_or_nothing_and_audited() {
         let mut stream = dial(rig.port, None, Some(&user)).await;
         stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.expect("sent");
         stream.flush().await.expect("sent");
-        let mut delay = tokio::time::interval(Duration::from_micros(round * round * 20));
-        delay.reset();
-        delay.tick().await;
+        pause(Duration::from_micros(round * round * 20)).await;
     }
     // A stopping server first finishes these writes and their audit events.
     assert!(server.stop(Signal::TERM).await.0.success());
@@ -80,9 +77,8 @@ async fn a_write_that_times_out_in_the_store_is_finished_and_audited() {
     let mut admin = rig.admin().await;
     let line = "POST /api/v1/namespaces?timeout=1s";
     rig.store.signal(Signal::STOP);
-    let status = format!("/proc/{}/status", rig.store.child.id().expect("it runs"));
-    let is_stopped = || std::fs::read_to_string(&status).expect("it runs").contains("(stopped)");
-    eventually("the store stops", async || is_stopped().then_some(())).await;
+    wait_until("the store stops", async || rig.store.read_proc("status").contains("(stopped)"))
+        .await;
     let (code, _) = admin.send(line, &[], &json!({"metadata": {"name": "late"}})).await;
     rig.store.signal(Signal::CONT);
     assert_eq!(code, 504);
@@ -130,7 +126,7 @@ async fn client_over_the_connection_limit_waits_for_a_connection_to_close() {
     }
     assert!(!third.is_finished());
     drop(second);
-    let mut third = tokio::time::timeout(TIMEOUT, third).await.expect("accepted").expect("TLS");
+    let mut third = in_time("accepted", third).await.expect("TLS");
     assert_eq!(third.get("/version").await.0, 200);
 }
 
@@ -142,7 +138,7 @@ async fn default_connection_limit_allows_5000_nodes() {
     let mut nodes = Vec::new();
     for _ in 0..5000 {
         let connect = Client::connect(rig.port, None, None);
-        nodes.push(tokio::time::timeout(TIMEOUT, connect).await.expect("accepted"));
+        nodes.push(in_time("accepted", connect).await);
     }
     assert_eq!(nodes.last_mut().expect("connected").get("/version").await.0, 200);
 }

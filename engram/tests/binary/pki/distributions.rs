@@ -1,12 +1,10 @@
 //! Runs the control plane with the command lines and files in `distributions.txt`.
 
+use rig::x509::{Issuer, Pair, cn, org};
 use serde_json::json;
 
-use super::rig::{Client, Rig, eventually};
-use super::x509::{Issuer, Pair, cn, org};
 use crate::controllers_isolation::workload;
-use crate::support::{Process, command, engram, free_ports};
-use crate::tls::wait_for_log_line;
+use crate::support::*;
 
 const MANAGER: &str = "kube-controller-manager";
 const SCHEDULER: &str = "kube-scheduler";
@@ -42,24 +40,16 @@ async fn prepare() -> (Rig, Pair) {
         let cluster = json!({"server": server, "certificate-authority": "ca.crt"});
         let (certificate, key) = (format!("{name}.crt"), format!("{name}.key"));
         let user = json!({"client-certificate": certificate, "client-key": key});
-        let kubeconfig = json!({
-            "clusters": [{"name": "c", "cluster": cluster}],
-            "users": [{"name": "u", "user": user}],
-            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
-            "current-context": "x",
-        });
-        write(&format!("{name}.conf"), &kubeconfig.to_string());
+        write(&format!("{name}.conf"), &format_kubeconfig(&cluster, &user));
     }
     let url = format!("https://127.0.0.1:{port}");
     sections().for_each(|(name, text)| write(name, &text.replace("STORE", &url)));
-    let line = format!(
-        "server --listen-client-urls={url} --advertise-client-urls={url} --client-cert-auth \
-         --listen-peer-urls=http://127.0.0.1:{} --trusted-ca-file=ca.crt --cert-file=server.crt \
-         --key-file=server.key",
-        port + 1
-    );
-    let child = command(engram(), &[]).args(line.split(' ')).current_dir(&folder).spawn();
-    let store = Process::once_logged(child.expect("it starts"), port, "ready to serve").await;
+    let spec = MemberSpec::single("store".as_ref(), port)
+        .with_scheme("https")
+        .with("--client-cert-auth --trusted-ca-file=ca.crt")
+        .with("--cert-file=server.crt --key-file=server.key");
+    let child = spec.command(engram()).current_dir(&folder).spawn();
+    let store = Server::once_logged(child.expect("it starts"), port, "ready to serve").await;
     (Rig { store, port: port + 100, folder }, admin)
 }
 
@@ -83,7 +73,7 @@ async fn check(distribution: &str, more_apiserver_flags: &str) -> String {
         let read = |it| std::fs::read_to_string(rig.path(&format!("{it} {name}"))).expect(name);
         let line = format!("{} {} {more} --secure-port={port}", read("all"), read(distribution));
         let program = start(&rig, name, &line);
-        wait_for_log_line(program.log(), started).await;
+        wait_for_log_line(program.log(), &[started]).await;
         running.push((program, port));
     }
     let nodes = "controllers --kubeconfig=admin.conf --controllers=simulated-nodes --secure-port=0";

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
+use rig::x509::{Issuer, cn};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
 use super::login::{LoginRig, acceptor, review_response};
-use super::x509::{Issuer, cn};
 
 const FLAG: &str = "--egress-selector-config-file=egress.yaml";
 

@@ -3,12 +3,11 @@
 
 use std::process::Stdio;
 
+use rig::x509::{Issuer, cn, org};
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 
-use super::rig::{Client, eventually};
-use super::x509::{Issuer, cn, org};
-use crate::support::{Process, command, engram, free_ports};
+use crate::support::*;
 
 #[tokio::test]
 async fn envtest_starts_engram_under_the_names_etcd_and_kube_apiserver() {
@@ -33,7 +32,8 @@ async fn envtest_starts_engram_under_the_names_etcd_and_kube_apiserver() {
         optional.concat()
     );
     std::fs::create_dir(folder.path().join("data")).expect("created");
-    let mut etcd = Process::ready(&etcd, &line.split_whitespace().collect::<Vec<_>>(), port).await;
+    let child = command(&etcd, &[]).args(line.split_whitespace()).spawn().expect("it starts");
+    let mut etcd = Server::once_logged(child, port, READY).await;
 
     let [servers, users, accounts] = ["servers", "users", "accounts"].map(Issuer::new);
     let serving = servers.issue(&[cn("localhost")]);
@@ -58,12 +58,11 @@ async fn envtest_starts_engram_under_the_names_etcd_and_kube_apiserver() {
     );
     let mut command = command(&apiserver, &line.split_whitespace().collect::<Vec<_>>());
     let child = command.stderr(Stdio::null()).spawn().expect("it starts");
-    let mut apiserver = Process { child, port: secure_port };
+    let mut apiserver = Server { child, port: secure_port };
     eventually("it listens", async || TcpStream::connect(("127.0.0.1", secure_port)).await.ok())
         .await;
     let mut probe = Client::connect(secure_port, None, None).await;
-    eventually("it is healthy", async || (probe.get("/healthz").await.0 == 200).then_some(()))
-        .await;
+    wait_until("it is healthy", async || probe.get("/healthz").await.0 == 200).await;
 
     let admin = users.issue(&[org("system:masters"), cn("admin")]);
     let mut admin =

@@ -2,7 +2,7 @@
 
 use tokio::process::Command;
 
-use super::rig::Rig;
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs fabric8"]

@@ -1,7 +1,8 @@
 //! A user's certificate never passes for that of a front proxy.
 
-use super::rig::{Client, Rig, eventually};
-use super::x509::{DAY, Issuer, cn, now};
+use rig::x509::{DAY, Issuer, cn, now};
+
+use crate::support::*;
 
 const FLAGS: &str = "--client-ca-file=users.crt --requestheader-client-ca-file=proxies.crt \
                      --requestheader-username-headers=X-User";
@@ -38,8 +39,8 @@ async fn reloaded_ca_files_do_not_turn_users_into_proxies() {
     let _server = rig.apiserver(FLAGS).await;
     let with_users = |ca: &Issuer| users.pair.certificate.clone() + &ca.pair.certificate;
     rig.write("proxies.crt", &with_users(&new_proxies));
-    eventually("the file is reloaded", async || {
-        (claim_to_be_bob(&rig, "proxy", &[&new_proxies]).await == "bob").then_some(())
+    wait_until("the file is reloaded", async || {
+        claim_to_be_bob(&rig, "proxy", &[&new_proxies]).await == "bob"
     })
     .await;
     assert_eq!(claim_to_be_bob(&rig, "ann", &[&users]).await, "ann");

@@ -1,15 +1,12 @@
 //! Tests which user identity is derived from a certificate, a signing request or a header.
 
 use rcgen::KeyPair;
+use rig::x509::{
+    DAY, Issuer, Pair, UTF8, alternative_names, attribute, bmp, cn, der, name, now, org, request,
+};
 use serde_json::{Value, json};
 
-use super::rig::{Client, Headers, Rig, eventually};
-use super::x509::{
-    DAY, Issuer, Pair, UTF8, alternative_names, attribute, bmp, cn, der, from_base64, name, now,
-    org, request, to_base64,
-};
-use crate::support::{Process, free_ports};
-use crate::tls::{engram_server, flags};
+use crate::support::*;
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const KUBELET: &str = "kube-apiserver-client-kubelet";
@@ -25,8 +22,7 @@ async fn submit(admin: &mut Client, object: &str, signer: &str, request: &str) -
 
 #[tokio::test]
 async fn the_signer_signs_only_the_name_that_was_approved() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "0"]).await;
+    let (folder, dev, _) = dev_cluster(&["--sim-nodes", "0"]).await;
     let mut admin =
         Client::from_kubeconfig(dev.port + 300, &folder.path().join("kubeconfig")).await;
     let (other, node) = ("system:kube-controller-manager", "system:node:n1");
@@ -133,7 +129,7 @@ async fn a_certificate_that_expires_during_its_connection_gets_401() {
         (client.whoami(&[]).await == "joe").then_some(client)
     })
     .await;
-    eventually("it expires", async || (client.whoami(&[]).await == "401").then_some(())).await;
+    wait_until("it expires", async || client.whoami(&[]).await == "401").await;
     let mut of_expired_ca =
         Client::connect(rig.port, None, Some(&expired.issue(&[cn("joe")]))).await;
     assert_eq!(of_expired_ca.whoami(&[]).await, "401");
@@ -197,7 +193,7 @@ async fn the_store_takes_the_last_common_name_as_its_user() {
         "--cert-file {folder}/server.crt --key-file {folder}/server.key --client-cert-auth \
          --trusted-ca-file {folder}/ca.crt"
     );
-    rig.store = engram_server(flags(&rig.path("secure"), "https", port, &tls), port).await;
+    rig.store = start_tls_member(&rig.path("secure"), port, &tls).await;
     let ctl = async |subject: &[Vec<u8>], line: &str| {
         rig.write_pair("user", &ca.issue(subject));
         let tls = "--cacert ca.crt --cert user.crt --key user.key";

@@ -2,12 +2,10 @@
 
 use credentials::{SigningKey, pem};
 use rcgen::KeyPair;
+use rig::x509::{DAY, Issuer, cn, der, now, org};
 use serde_json::json;
 
-use super::rig::{Client, Rig, dial, eventually};
-use super::x509::{DAY, Issuer, cn, der, now, org};
-use crate::support::{Process, free_ports};
-use crate::tls::{engram_server, flags};
+use crate::support::*;
 
 /// The `ctl` command with longer timeouts, because the defaults are too short on a busy machine.
 const CTL: &str = "ctl --dial-timeout=30s --command-timeout=30s";
@@ -55,7 +53,7 @@ async fn keys_load_in_every_usual_encoding() {
              --auth-token jwt,sign-method={method},priv-key={folder}/both,pub-key={folder}/both"
         );
         let data = rig.path(&format!("store{index}"));
-        let _store = engram_server(flags(&data, "https", port, &tls), port).await;
+        let _store = start_tls_member(&data, port, &tls).await;
         let url = format!("https://127.0.0.1:{port}");
         let put = format!("{CTL} --endpoints {url} --cacert ca.crt --cert both --key both put a b");
         assert_eq!(rig.run(&put).await, (true, String::new()), "{index}");
@@ -74,18 +72,12 @@ async fn keys_load_in_every_usual_encoding() {
             set(both, "both"),
             set(cas, "ca.crt")
         );
-        let child = rig.command(&line).spawn().expect("it starts");
-        let _server = Process::once_logged(child, port + 100, "ready to serve").await;
+        let _server = rig.start_until(&line, port + 100, "ready to serve").await;
 
         let cluster = json!({"server": format!("https://127.0.0.1:{}", port + 100),
             "certificate-authority": "ca.crt"});
-        let kubeconfig = json!({
-            "clusters": [{"name": "c", "cluster": cluster}],
-            "users": [{"name": "u", "user": {"client-certificate": "both", "client-key": "both"}}],
-            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
-            "current-context": "x",
-        });
-        rig.write("kubeconfig", &kubeconfig.to_string());
+        let user = json!({"client-certificate": "both", "client-key": "both"});
+        rig.write("kubeconfig", &format_kubeconfig(&cluster, &user));
         let keys =
             "service-account-private-key-file cluster-signing-cert-file cluster-signing-key-file";
         let line = format!(
@@ -110,8 +102,8 @@ async fn an_encrypted_key_is_reported_as_encrypted() {
     let (rig, ca) = (Rig::start().await, Issuer::new("ca"));
     rig.write_pair("ca", &ca.pair);
     let port = free_ports();
-    let server =
-        |more: &str| format!("server {}", flags(&rig.path("other"), "https", port, more).join(" "));
+    let flags = MemberSpec::single(&rig.path("other"), port).with_scheme("https").flags().join(" ");
+    let server = |more: &str| format!("server {flags} {more}");
     let lines = [
         rig.apiserver_line("--tls-cert-file=ca.crt --tls-private-key-file=key"),
         rig.apiserver_line("--service-account-signing-key-file=key"),
@@ -152,7 +144,7 @@ async fn x509_v1_certificates_authenticate_clients_but_cannot_sign_other_certs()
         "--cert-file {folder}/server.crt --key-file {folder}/server.key --client-cert-auth \
          --trusted-ca-file {folder}/ca.crt --tls-max-version TLS1.2"
     );
-    let _store = engram_server(flags(&rig.path("secure"), "https", port, &tls), port).await;
+    let _store = start_tls_member(&rig.path("secure"), port, &tls).await;
     let url = format!("https://127.0.0.1:{port}");
     let put =
         format!("{CTL} --endpoints {url} --cacert ca.crt --cert joe.crt --key joe.key put a b");
@@ -164,8 +156,7 @@ async fn x509_v1_certificates_authenticate_clients_but_cannot_sign_other_certs()
          --client-ca-file=ca.crt --tls-cert-file=server.crt --tls-private-key-file=server.key",
         rig.port
     );
-    let child = rig.command(&line).spawn().expect("it starts");
-    let _server = Process::once_logged(child, rig.port, "ready to serve").await;
+    let _server = rig.start_until(&line, rig.port, "ready to serve").await;
     let mut forged = user.issue(&[org("system:masters"), cn("root")]);
     forged.certificate += &joe.certificate;
     for (pair, wanted) in [(&forged, "401"), (&joe, "joe")] {
@@ -176,13 +167,7 @@ async fn x509_v1_certificates_authenticate_clients_but_cannot_sign_other_certs()
     let files = json!({"client-certificate": "joe.crt", "client-key": "joe.key"});
     let cluster = json!({"server": format!("https://127.0.0.1:{}", rig.port),
         "certificate-authority": "ca.crt"});
-    let kubeconfig = json!({
-        "clusters": [{"name": "c", "cluster": cluster}],
-        "users": [{"name": "u", "user": files}],
-        "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
-        "current-context": "x",
-    });
-    rig.write("kubeconfig", &kubeconfig.to_string());
+    rig.write("kubeconfig", &format_kubeconfig(&cluster, &files));
     let line = "controllers --kubeconfig=kubeconfig --leader-elect=false --secure-port=0";
     let _controllers =
         rig.command(line).stderr(std::process::Stdio::null()).spawn().expect("it starts");

@@ -7,24 +7,22 @@
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
-use credentials::pem;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use rig::x509::{Issuer, cn};
 use rustix::process::Signal;
+use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
-use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use super::rig::{Client, Rig, eventually};
-use super::x509::{Issuer, cn};
-use crate::support::{Process, command};
+use crate::support::*;
 
 /// The issuer of service account tokens, which is also the audience of the API server.
 pub(super) const AUDIENCE: &str = "https://cluster.example";
@@ -46,7 +44,7 @@ pub(super) struct LoginRig {
     /// The URL of the mock, without a path.
     pub(super) url: String,
     calls: Arc<Mutex<Vec<MockCall>>>,
-    server: Option<Process>,
+    server: Option<Server>,
     _mock: JoinSet<()>,
 }
 
@@ -106,10 +104,10 @@ impl LoginRig {
         let line = self.rig.apiserver_line(&format!("--advertise-address=127.0.0.1 {flags}"));
         let args: Vec<&str> = line.split_whitespace().skip(1).collect();
         let child = command(program.as_ref(), &args).current_dir(self.rig.folder.path()).spawn();
-        let started = Process::once_logged(child.expect("it starts"), 0, "Serving securely");
+        let started = Server::once_logged(child.expect("it starts"), 0, "Serving securely");
         self.server = Some(started.await);
-        let is_ready = async || (self.get("admin", "/readyz").await.0 == 200).then_some(());
-        eventually("kube-apiserver is ready", is_ready).await;
+        let is_ready = async || self.get("admin", "/readyz").await.0 == 200;
+        wait_until("kube-apiserver is ready", is_ready).await;
     }
 
     /// Stops the API server gracefully.
@@ -159,16 +157,10 @@ impl LoginRig {
 }
 
 pub(super) fn acceptor(ca: &Issuer) -> TlsAcceptor {
-    let certificates = |text: &str| pem::certificates(text.as_bytes()).expect("PEM");
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates(&ca.pair.certificate));
-    let clients = WebPkiClientVerifier::builder(Arc::new(roots)).allow_unauthenticated().build();
-    let pair = ca.issue(&[cn("mock")]);
-    let key = pem::private_key(pair.key.as_bytes()).expect("PEM");
-    let config = ServerConfig::builder()
-        .with_client_cert_verifier(clients.expect("a CA"))
-        .with_single_cert(certificates(&pair.certificate), key);
-    TlsAcceptor::from(Arc::new(config.expect("a pair")))
+    let clients = WebPkiClientVerifier::builder(load_roots(&ca.pair.certificate).into());
+    let clients = clients.allow_unauthenticated().build().expect("a CA");
+    let builder = ServerConfig::builder().with_client_cert_verifier(clients);
+    Arc::new(builder.with_cert_resolver(load_identity(&ca.issue(&[cn("mock")])))).into()
 }
 
 async fn serve(listener: TcpListener, acceptor: TlsAcceptor, handler: Arc<MockHandler>) {

@@ -17,7 +17,5 @@ mod login;
 mod oidc;
 mod oidc_provider;
 mod review_webhooks;
-mod rig;
 mod rotation;
 mod unenforced;
-mod x509;

@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex};
 
 use credentials::token_keys::{Method, Signer};
 use credentials::{SigningKey, token};
+use rig::x509::now;
 use serde_json::{Value, json};
 
 use super::login::{AUDIENCE, LoginRig};
-use super::rig::eventually;
-use super::x509::now;
+use crate::support::*;
 
 const FILE: &str = "--authentication-config=authentication.yaml";
 

@@ -1,14 +1,13 @@
 //! Tests logins with the tokens of oidc-provider, a certified OpenID provider.
 
+use rig::x509::{Issuer, cn};
 use serde_json::{Value, json};
 
 use super::login::LoginRig;
-use super::rig::eventually;
-use super::x509::{Issuer, cn};
-use crate::support::{Process, command};
+use crate::support::*;
 
 /// Starts the provider, and waits until the user `joe` has logged in to each of its clients.
-async fn start_provider(login: &LoginRig, ca: &Issuer) -> Process {
+async fn start_provider(login: &LoginRig, ca: &Issuer) -> Server {
     login.rig.write_pair("provider-ca", &ca.pair);
     login.rig.write_pair("provider", &ca.issue(&[cn("provider")]));
     let script = rig::cache().expect("a cache").join("oidc-provider/provider.mjs");
@@ -17,7 +16,7 @@ async fn start_provider(login: &LoginRig, ca: &Issuer) -> Process {
     node.arg(script).arg(port.to_string()).current_dir(&login.rig.folder);
     node.env("PATH", std::env::var_os("PATH").unwrap_or_default());
     node.env("NODE_EXTRA_CA_CERTS", "provider-ca.crt");
-    Process::once_logged(node.spawn().expect("it starts"), port, "logged in").await
+    Server::once_logged(node.spawn().expect("it starts"), port, "logged in").await
 }
 
 fn read_token(login: &LoginRig, client: &str, name: &str) -> String {
@@ -65,8 +64,8 @@ async fn user_of_a_real_provider_gets_the_rights_of_a_group_by_flags_and_by_file
         });
         let create = "POST /apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
         assert_eq!(login.send("admin", create, &binding).await.0, 201);
-        let may_list = async || (login.get(&token, "/api/v1/pods").await.0 == 200).then_some(());
-        eventually("the group may list pods", may_list).await;
+        let may_list = async || login.get(&token, "/api/v1/pods").await.0 == 200;
+        wait_until("the group may list pods", may_list).await;
         for (client, kind) in [("other", "id_token"), ("kubernetes", "access_token")] {
             assert_eq!(login.user_info(&read_token(&login, client, kind)).await, Err(401));
         }

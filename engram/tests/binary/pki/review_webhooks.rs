@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use rig::x509::Issuer;
 use serde_json::{Value, json};
 
 use super::login::{AUDIENCE, LoginRig, MockCall, review_response};
-use super::x509::Issuer;
 
 const TOKEN_WEBHOOK: &str = "--authentication-token-webhook-config-file=hook.yaml";
 const ACCESS_WEBHOOK: &str = "--authorization-webhook-config-file=hook.yaml";

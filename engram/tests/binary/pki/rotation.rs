@@ -4,10 +4,10 @@ use credentials::digest::sha256_hex;
 use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms, pem};
 use http_body_util::BodyExt as _;
 use hyper_util::rt::TokioIo;
+use rig::x509::{DAY, Issuer, Pair, cn, now, org};
 use serde_json::json;
 
-use super::rig::{Client, Rig, dial, eventually, read_kubeconfig};
-use super::x509::{DAY, Issuer, Pair, cn, now, org, to_base64};
+use crate::support::*;
 
 async fn served_certificate(port: u16) -> String {
     let stream = dial(port, None, None).await;
@@ -76,18 +76,12 @@ async fn a_removed_ca_is_not_trusted_even_on_an_open_connection() {
     // other file.
     rig.write("users.crt", &new_users.pair.certificate[..100]);
     rig.write("proxies.crt", &new_proxies.pair.certificate);
-    eventually("the old proxy is rejected", async || {
-        (proxy.whoami(header).await == "401").then_some(())
-    })
-    .await;
+    wait_until("the old proxy is rejected", async || proxy.whoami(header).await == "401").await;
     assert_eq!(connect(&new_proxies).await.whoami(header).await, "bob");
     assert_eq!(user.whoami(&[]).await, "ann");
 
     rig.write("users.crt", &new_users.pair.certificate);
-    eventually("the old user is rejected", async || {
-        (user.whoami(&[]).await == "401").then_some(())
-    })
-    .await;
+    wait_until("the old user is rejected", async || user.whoami(&[]).await == "401").await;
     assert_eq!(connect(&new_users).await.whoami(&[]).await, "ann");
 }
 
@@ -108,9 +102,8 @@ async fn every_certificate_file_is_reloaded_and_its_expiry_metric_is_updated() {
                  --requestheader-client-ca-file=ca.crt --kubelet-certificate-authority=ca.crt \
                  --kubelet-client-certificate=own.crt --kubelet-client-key=own.key \
                  --etcd-cafile=ca.crt --etcd-certfile=own.crt --etcd-keyfile=own.key";
-    let child = rig.command(&rig.apiserver_line(flags)).spawn().expect("it starts");
     let warning = "a certificate expires soon";
-    let _server = crate::support::Process::once_logged(child, rig.port, warning).await;
+    let _server = rig.start_until(&rig.apiserver_line(flags), rig.port, warning).await;
     let wanted = |end: i64| {
         let own = [
             ("client", "server"),
@@ -140,13 +133,7 @@ async fn the_controllers_reload_the_certificates_in_their_kubeconfig() {
             "certificate-authority-data": to_base64(&ca.pair.certificate)});
         let credentials = json!({"client-certificate-data": to_base64(&user.certificate),
             "client-key-data": to_base64(&user.key)});
-        let kubeconfig = json!({
-            "clusters": [{"name": "c", "cluster": cluster}],
-            "users": [{"name": "u", "user": credentials}],
-            "contexts": [{"name": "x", "context": {"cluster": "c", "user": "u"}}],
-            "current-context": "x",
-        });
-        rig.write("kubeconfig", &kubeconfig.to_string());
+        rig.write("kubeconfig", &format_kubeconfig(&cluster, &credentials));
         rig.write("ca.crt", &ca.pair.certificate);
         rig.write_pair("server", &ca.issue(&[cn("api")]));
         user
@@ -160,17 +147,13 @@ async fn the_controllers_reload_the_certificates_in_their_kubeconfig() {
         rig.command(line).stderr(std::process::Stdio::null()).spawn().expect("it starts");
     let wait_for_account = async |client: &mut Client, namespace: &str| {
         let path = format!("/api/v1/namespaces/{namespace}/serviceaccounts/default");
-        eventually("the controllers work", async || {
-            (client.get(&path).await.0 == 200).then_some(())
-        })
-        .await;
+        wait_until("the controllers work", async || client.get(&path).await.0 == 200).await;
     };
     let mut client = Client::connect(rig.port, None, Some(&old_user)).await;
     wait_for_account(&mut client, "default").await;
 
     let new_user = switch_to(&new);
-    eventually("the old CA is gone", async || (client.whoami(&[]).await == "401").then_some(()))
-        .await;
+    wait_until("the old CA is gone", async || client.whoami(&[]).await == "401").await;
     let mut client = Client::connect(rig.port, None, Some(&new_user)).await;
     let namespace = json!({"metadata": {"name": "later"}});
     assert_eq!(client.send("POST /api/v1/namespaces", &[], &namespace).await.0, 201);
@@ -190,9 +173,8 @@ async fn the_controllers_warn_of_expiry_and_report_the_expiry_of_reloaded_files(
          --authorization-always-allow-paths=/metrics --root-ca-file=signer.crt \
          --cluster-signing-cert-file=signer.crt --cluster-signing-key-file=signer.key"
     );
-    let child = rig.command(&line).spawn().expect("it starts");
     let warning = "a certificate expires soon";
-    let _controllers = crate::support::Process::once_logged(child, port, warning).await;
+    let _controllers = rig.start_until(&line, port, warning).await;
     let (_, admin) = read_kubeconfig(&rig.path("pki/admin.kubeconfig"));
     write(second_end);
     let lines = eventually("the new CA is reported", async || {
@@ -208,8 +190,8 @@ async fn the_controllers_warn_of_expiry_and_report_the_expiry_of_reloaded_files(
 #[tokio::test]
 async fn dev_switches_to_a_new_ca_in_its_certificate_folder() {
     let (rig, ca) = (Rig::start().await, Issuer::new("company"));
-    let ports = crate::support::free_ports();
-    let _dev = crate::support::Process::dev(&rig.path("dev"), ports, &["--sim-nodes", "1"]).await;
+    let ports = free_ports();
+    let _dev = start_dev(&rig.path("dev"), ports, &["--sim-nodes", "1"]).await;
     rig.write_pair("dev/kubernetes/ca", &ca.pair);
     let signer = Certificate::from_pem(&ca.pair.certificate).expect("a CA");
     let is_new = |pem: &str| Certificate::from_pem(pem).is_some_and(|it| it.is_signed_by(&signer));
@@ -281,7 +263,7 @@ async fn a_ca_copied_into_the_cert_dir_of_a_running_server_is_not_trusted() {
     std::fs::remove_file(rig.path("pki/ca.key")).expect("removed");
     rig.write("pki/ca.crt", &company.pair.certificate);
     rig.write("users.crt", &new.pair.certificate);
-    eventually("the CAs are reloaded", async || (whoami(&new).await == "ann").then_some(())).await;
+    wait_until("the CAs are reloaded", async || whoami(&new).await == "ann").await;
     assert_eq!(whoami(&company).await, "401");
     assert_eq!(admin.whoami(&[]).await, "engram-admin system:masters");
 }
@@ -302,7 +284,7 @@ async fn a_certificate_file_that_hangs_delays_no_request() {
     })
     .await;
     let user = async { rig.admin().await.whoami(&[]).await };
-    let user = tokio::time::timeout(crate::support::TIMEOUT, user).await;
+    let user = tokio::time::timeout(TIMEOUT, user).await;
     assert_eq!(user.expect("a response in time"), "engram-admin system:masters");
 }
 
@@ -313,10 +295,7 @@ async fn a_rejected_client_certificate_is_logged_with_the_reason() {
     let mut server = rig.command(&rig.apiserver_line("--client-ca-file=users.crt"));
     let log = std::fs::File::create(rig.path("log")).expect("created");
     let _server = server.stderr(log).spawn().expect("it starts");
-    let logged = async |text: &str| {
-        let log = || std::fs::read_to_string(rig.path("log")).expect("a file");
-        eventually(text, async || log().contains(text).then_some(())).await;
-    };
+    let logged = async |text: &str| wait_for_log_line(&rig.path("log"), &[text]).await;
     logged("ready to serve").await;
     let expired = ca.issue_during(&[cn("ann")], now() - 2 * DAY..now() - DAY);
     assert_eq!(Client::connect(rig.port, None, Some(&expired)).await.whoami(&[]).await, "401");
@@ -328,8 +307,8 @@ async fn a_rejected_client_certificate_is_logged_with_the_reason() {
 async fn dev_keeps_working_when_the_operator_renews_its_serving_certificate() {
     let (rig, ca) = (Rig::start().await, Issuer::new("company"));
     rig.write_pair("dev/kubernetes/apiserver", &ca.issue(&[cn("old")]));
-    let ports = crate::support::free_ports();
-    let _dev = crate::support::Process::dev(&rig.path("dev"), ports, &["--sim-nodes", "1"]).await;
+    let ports = free_ports();
+    let _dev = start_dev(&rig.path("dev"), ports, &["--sim-nodes", "1"]).await;
     let (_, admin) = read_kubeconfig(&rig.path("dev/kubeconfig"));
     let mut client = Client::connect(ports + 300, None, Some(&admin)).await;
     eventually("the folder's CA is published", async || {
@@ -340,8 +319,8 @@ async fn dev_keeps_working_when_the_operator_renews_its_serving_certificate() {
 
     let new = ca.issue(&[cn("new")]);
     rig.write_pair("dev/kubernetes/apiserver", &new);
-    eventually("the new certificate is served", async || {
-        (served_certificate(ports + 300).await == new.certificate).then_some(())
+    wait_until("the new certificate is served", async || {
+        served_certificate(ports + 300).await == new.certificate
     })
     .await;
     // Create enough pods to force new connections to the API server.
@@ -352,8 +331,8 @@ async fn dev_keeps_working_when_the_operator_renews_its_serving_certificate() {
         "spec": {"replicas": 30, "selector": {"matchLabels": labels}, "template": pod}});
     let path = "/apis/apps/v1/namespaces/default/replicasets";
     assert_eq!(client.send(&format!("POST {path}"), &[], &set).await.0, 201);
-    eventually("the pods are ready", async || {
-        (client.get(&format!("{path}/web")).await.1["status"]["readyReplicas"] == 30).then_some(())
+    wait_until("the pods are ready", async || {
+        client.get(&format!("{path}/web")).await.1["status"]["readyReplicas"] == 30
     })
     .await;
 }

@@ -1,10 +1,9 @@
 //! A setting that would grant access if it were ignored takes effect or stops the start.
 
+use rig::x509::{Issuer, cn};
 use serde_json::{Value, json};
 
-use super::rig::{Client, Rig, dial};
-use super::x509::{Issuer, cn};
-use crate::support::Process;
+use crate::support::*;
 
 const FILE: &str = "--admission-control-config-file=admission.yaml";
 
@@ -108,8 +107,7 @@ async fn clusters_of_the_kubeconfigs_for_reviews_decide_who_reads_metrics() {
              --authentication-kubeconfig={authentication} \
              --authorization-kubeconfig={authorization}"
         );
-        let child = guest.command(&line).spawn().expect("it starts");
-        let mut controllers = Process::once_logged(child, port, "serving health checks").await;
+        let mut controllers = guest.start_until(&line, port, "serving health checks").await;
         for (token, code) in ["Bearer guest", "Bearer host"].into_iter().zip(codes) {
             let mut client = Client::connect(port, None, None).await;
             let headers = [("authorization", token.as_bytes())];
@@ -137,8 +135,8 @@ async fn store_accepts_only_the_common_names_in_its_configuration_file() {
         },
     });
     rig.write("etcd.yaml", &file.to_string());
-    let child = rig.command("server --config-file=etcd.yaml").spawn().expect("it starts");
-    let _store = Process::once_logged(child, rig.port, "ready to serve").await;
+    let _store =
+        rig.start_until("server --config-file=etcd.yaml", rig.port, "ready to serve").await;
     for (name, timeout, is_allowed) in [("ann", "30s", true), ("bob", "2s", false)] {
         let line = format!(
             "ctl --endpoints={url} --dial-timeout={timeout} --command-timeout={timeout} \

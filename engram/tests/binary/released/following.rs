@@ -6,8 +6,8 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use super::store::{history, peer_url, query, replay, send, start};
-use super::{Release, eventually, run_in, temporary_folder};
-use crate::support::{Process, engram};
+use super::{Release, run_in, temporary_folder};
+use crate::support::*;
 
 const ARCHIVE: &str = "following.tgz";
 const RESPONSES: &str = "following.txt";
@@ -19,17 +19,17 @@ const QUERIES: [&str; 3] = [
 ];
 const PUT: &str = r#"kv/put {"key":"bmV3"}"#;
 
-async fn start_alone(binary: &Path, folder: &Path, name: &str, more: &str) -> Process {
+async fn start_alone(binary: &Path, folder: &Path, name: &str, more: &str) -> Server {
     start(binary, folder, name, &format!("--initial-cluster {name}={} {more}", peer_url(name)))
         .await
 }
 
-async fn start_copy(binary: &Path, folder: &Path, source: &Process) -> Process {
+async fn start_copy(binary: &Path, folder: &Path, source: &Server) -> Server {
     start_alone(binary, folder, "copy", &format!("--follow http://127.0.0.1:{}", source.port)).await
 }
 
 /// Returns each query and its response, on lines of their own.
-async fn query_all(member: &Process) -> Vec<String> {
+async fn query_all(member: &Server) -> Vec<String> {
     let mut lines = Vec::new();
     for line in QUERIES {
         lines.extend([line.to_owned(), query(member, line, "").await.to_string()]);
@@ -37,8 +37,8 @@ async fn query_all(member: &Process) -> Vec<String> {
     lines
 }
 
-async fn wait_until_equal(copy: &Process, source: &Process) {
-    eventually("the copy equals its source", async || {
+async fn wait_until_equal(copy: &Server, source: &Server) {
+    retry("the copy equals its source", async || {
         let (copied, original) = (query_all(copy).await, query_all(source).await);
         ensure!(copied == original, "{copied:#?}\nis not\n{original:#?}");
         Ok(())

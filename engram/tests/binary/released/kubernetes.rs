@@ -8,8 +8,8 @@ use kubernetes_harness::client::Client;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{FOLDER, Release, eventually, temporary_folder};
-use crate::support::{Process, command, engram, free_ports};
+use super::{FOLDER, Release, temporary_folder};
+use crate::support::*;
 
 /// The objects that are created when a release is recorded.
 const OBJECTS: &str = include_str!("../../released/objects.txt");
@@ -19,7 +19,7 @@ const CORE: &str = "/api/v1/namespaces/shop";
 
 /// A process that serves the Kubernetes API, and its administrator's client.
 pub(super) struct ControlPlane {
-    process: Process,
+    process: Server,
     pub(super) admin: Client,
 }
 
@@ -61,7 +61,7 @@ impl ControlPlane {
         let errors = folder.join(format!("errors-{port}"));
         command.stdout(Stdio::null()).stderr(std::fs::File::create(&errors).expect("created"));
         let mut child = command.current_dir(folder).spawn().expect("it starts");
-        let admin = eventually("the API server is ready", async || {
+        let admin = retry("the API server is ready", async || {
             let has_exited = child.try_wait()?.is_some();
             assert!(!has_exited, "{line}: {}", std::fs::read_to_string(&errors)?);
             let read = |file| std::fs::read(folder.join(cert_dir).join(file));
@@ -70,7 +70,7 @@ impl ControlPlane {
             Ok(admin)
         });
         let admin = admin.await;
-        ControlPlane { process: Process { child, port: store }, admin }
+        ControlPlane { process: Server { child, port: store }, admin }
     }
 
     /// Creates the objects in lines of the form `COLLECTION OBJECT`, and returns their paths.
@@ -78,14 +78,14 @@ impl ControlPlane {
         let mut paths = Vec::new();
         for line in objects.lines().filter(|line| !line.starts_with('#')) {
             let (path, object) = line.split_once(' ').expect("a path and an object");
-            let created = eventually(line, async || send(&self.admin, "POST", path, object).await);
+            let created = retry(line, async || send(&self.admin, "POST", path, object).await);
             paths.push(format!("{path}/{}", name(&created.await)));
         }
         paths
     }
 
     pub(super) async fn get(&self, path: &str) -> Value {
-        eventually(path, async || send(&self.admin, "GET", path, "").await).await
+        retry(path, async || send(&self.admin, "GET", path, "").await).await
     }
 
     /// Returns each path and its object, on lines of their own, without the fields that
@@ -107,7 +107,7 @@ impl ControlPlane {
         for workload in ["deployments/web", "statefulsets/db"] {
             let path = format!("{APPS}/{workload}");
             let patch = json!({"spec": {"replicas": replicas}}).to_string();
-            eventually(&path, async || {
+            retry(&path, async || {
                 let object = send(&self.admin, "PATCH", &path, &patch).await?;
                 let status = &object["status"];
                 let counts = ["replicas", "updatedReplicas", "readyReplicas"];

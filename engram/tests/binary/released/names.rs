@@ -12,9 +12,8 @@ use tonic_prost::ProstCodec;
 
 use super::kubernetes::{ControlPlane, send};
 use super::store::grow_cluster;
-use super::{Release, eventually, run_in, temporary_folder};
-use crate::config::plain_http;
-use crate::support::{Process, command, engram};
+use super::{Release, run_in, temporary_folder};
+use crate::support::*;
 
 const STORE_PAGE: &str = include_str!("../../../../docs/compatibility/etcd.md");
 const SERVER_FLAGS: &str = include_str!("../../../../docs/compatibility/flags.md");
@@ -118,7 +117,7 @@ impl PublicNames {
     }
 
     /// Adds the HTTP paths and gRPC methods of a member's client port.
-    async fn add_store_routes(&mut self, member: &Process) {
+    async fn add_store_routes(&mut self, member: &Server) {
         let quoted = STORE_PAGE.split('`').skip(1).step_by(2);
         let is_path = |it: &&str| it.starts_with('/') && it.is_ascii() && !it.contains(['{', ' ']);
         for path in quoted.filter(is_path).chain(["/made-up"]) {
@@ -198,7 +197,7 @@ async fn serves(channel: &Channel, method: &str) -> bool {
 struct Survey {
     names: PublicNames,
     api: ControlPlane,
-    members: Vec<Process>,
+    members: Vec<Server>,
 }
 
 impl Survey {
@@ -236,7 +235,7 @@ impl Survey {
     }
 
     async fn wait_for(&mut self, claim: &str, lines: &[String]) {
-        eventually(claim, async || {
+        retry(claim, async || {
             self.scrape().await;
             let missing = self.names.missing(lines);
             ensure!(missing.is_empty(), "missing: {missing:#?}");

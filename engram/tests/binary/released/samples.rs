@@ -8,13 +8,11 @@ use base64::engine::general_purpose::STANDARD;
 use kubernetes_harness::client::Client;
 use serde_json::{Value, json};
 
+use super::Release;
 use super::kubernetes::{ControlPlane, send};
-use super::{Release, eventually};
-use crate::certificates::{Ca, CertificateSpec};
 use crate::cluster::rig::TestServer;
-use crate::shell::Shell;
-use crate::support::{Process, engram, free_ports};
-use crate::tls::{client_flags, engram_server, flags, server_flags};
+use crate::support::*;
+use crate::tls::{client_flags, server_flags};
 
 const ARCHIVE: &str = "samples.tgz";
 
@@ -28,11 +26,11 @@ fn text(value: &Value) -> &str {
 
 /// Starts a member on a folder with authentication. Returns it, and the start of a `ctl` line with
 /// a new certificate for the user `root`.
-async fn start_with_root(shell: &Shell, folder: &str) -> (Process, String) {
+async fn start_with_root(shell: &Shell, folder: &str) -> (Server, String) {
     let (ca, port) = (Ca::new(shell.0.path(), "ca"), free_ports());
     let server = server_flags(&ca.sign("server", &CertificateSpec::local("", 1)));
     let more = format!("{server} --trusted-ca-file {} --client-cert-auth", ca.file().display());
-    let member = engram_server(flags(&shell.path(folder), "https", port, &more), port).await;
+    let member = start_tls_member(&shell.path(folder), port, &more).await;
     let root = ca.sign("root", &CertificateSpec::local("root", 2));
     let root = client_flags(&ca.file(), Some(&root));
     (member, format!("ctl --endpoints=https://127.0.0.1:{port} {root} --command-timeout=30s"))
@@ -129,7 +127,7 @@ async fn sample_servers_start_with_their_keys_and_their_archives_are_restored() 
         let pem = server.read("cluster/pki/admin.pem");
         let admin = Client::with_certificate(server.port, pem.as_bytes(), pem.as_bytes());
         let (admin, path) = (admin.expect("a client"), "/api/v1/namespaces/default/secrets/key");
-        let secret = eventually(path, async || send(&admin, "GET", path, "").await).await;
+        let secret = retry(path, async || send(&admin, "GET", path, "").await).await;
         assert_eq!(secret["data"]["a"], STANDARD.encode(text(&expected)));
         server.ctl("put new value").await;
     }

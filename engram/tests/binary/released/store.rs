@@ -7,8 +7,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{Release, eventually, run_in, temporary_folder};
-use crate::support::{Process, command, engram, free_ports};
+use super::{Release, run_in, temporary_folder};
+use crate::support::*;
 
 /// The requests that fill a store when a release is recorded.
 const HISTORY: &str = include_str!("../../released/history.txt");
@@ -27,7 +27,7 @@ auth/role/get {"role":"reader"}"#;
 const MEMBERS: [&str; 3] = ["n1", "n2", "n3"];
 
 /// Sends a line of the form `PATH BODY` to the JSON gateway.
-pub(super) async fn send(member: &Process, line: &str, token: &str) -> Result<Value> {
+pub(super) async fn send(member: &Server, line: &str, token: &str) -> Result<Value> {
     let (path, body) = line.split_once(' ').context("a path and a body")?;
     let mut stream = tokio::net::TcpStream::connect(("127.0.0.1", member.port)).await?;
     let request = format!(
@@ -48,21 +48,21 @@ pub(super) fn history() -> (&'static str, &'static str) {
     HISTORY.split_once("\nrestart\n").expect("the history has a restart")
 }
 
-pub(super) async fn replay(member: &Process, requests: &str) {
+pub(super) async fn replay(member: &Server, requests: &str) {
     for line in requests.lines().filter(|line| !line.starts_with('#')) {
         send(member, line, "").await.expect("accepted");
     }
 }
 
-async fn log_in(member: &Process) -> String {
+async fn log_in(member: &Server) -> String {
     let line = r#"auth/authenticate {"name":"root","password":"root's word"}"#;
-    let response = eventually("root logs in", async || send(member, line, "").await).await;
+    let response = retry("root logs in", async || send(member, line, "").await).await;
     response["token"].as_str().expect("a token").to_owned()
 }
 
 /// Sends a query, and removes the response fields that depend on the member or on the time.
-pub(super) async fn query(member: &Process, line: &str, token: &str) -> Value {
-    let mut response = eventually(line, async || send(member, line, token).await).await;
+pub(super) async fn query(member: &Server, line: &str, token: &str) -> Value {
+    let mut response = retry(line, async || send(member, line, token).await).await;
     response["header"] = response["header"]["revision"].take();
     let fields = response.as_object_mut().expect("an object");
     fields.remove("TTL");
@@ -73,7 +73,7 @@ pub(super) async fn query(member: &Process, line: &str, token: &str) -> Value {
 }
 
 /// Returns each query and its response, on lines of their own.
-async fn query_all(member: &Process) -> Vec<String> {
+async fn query_all(member: &Server) -> Vec<String> {
     let token = log_in(member).await;
     let mut lines = Vec::new();
     for line in QUERIES.lines() {
@@ -83,7 +83,7 @@ async fn query_all(member: &Process) -> Vec<String> {
 }
 
 /// Checks that each member returns the recorded responses, and that the store accepts a write.
-async fn check(release: &Release, file: &str, members: &[Process]) {
+async fn check(release: &Release, file: &str, members: &[Server]) {
     let mut token = String::new();
     for member in members {
         token = log_in(member).await;
@@ -100,17 +100,12 @@ async fn check(release: &Release, file: &str, members: &[Process]) {
 ///
 /// The data holds the peer URLs. They name unix sockets in the folder, so that no fixed port is
 /// needed.
-pub(super) async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Process {
+pub(super) async fn start(binary: &Path, folder: &Path, name: &str, more: &str) -> Server {
     let port = free_ports();
-    let (client, peer) = (format!("http://127.0.0.1:{port}"), peer_url(name));
-    let line = format!(
-        "server --name {name} --data-dir {name} --listen-client-urls {client} \
-         --advertise-client-urls {client} --listen-peer-urls {peer} \
-         --initial-advertise-peer-urls {peer} --strict-reconfig-check=false --bcrypt-cost 4 {more}"
-    );
-    let args: Vec<&str> = line.split_whitespace().collect();
-    let child = command(binary, &args).current_dir(folder).spawn().expect("it starts");
-    Process::once_logged(child, port, "ready to serve client requests").await
+    let spec = MemberSpec::new(Path::new(""), name, port, 0).with_peer_url(&peer_url(name));
+    let spec = spec.with("--strict-reconfig-check=false --bcrypt-cost 4").with(more);
+    let child = spec.command(binary).current_dir(folder).spawn().expect("it starts");
+    Server::once_logged(child, port, READY).await
 }
 
 pub(super) fn peer_url(name: &str) -> String {
@@ -119,14 +114,14 @@ pub(super) fn peer_url(name: &str) -> String {
 
 /// Starts one member and adds two, which raises the state machine version, and replays the first
 /// part of the history.
-pub(super) async fn grow_cluster(binary: &Path, folder: &Path, more: &str) -> Vec<Process> {
+pub(super) async fn grow_cluster(binary: &Path, folder: &Path, more: &str) -> Vec<Server> {
     let (mut members, mut peers) = (Vec::new(), Vec::new());
     for name in MEMBERS {
         peers.push(format!("{name}={}", peer_url(name)));
         let mut flags = format!("{more} --initial-cluster {}", peers.join(","));
         if let Some(first) = members.first() {
             let add = format!("cluster/member/add {}", json!({"peerURLs": [peer_url(name)]}));
-            eventually("a member is added", async || send(first, &add, "").await).await;
+            retry("a member is added", async || send(first, &add, "").await).await;
             flags += " --initial-cluster-state existing";
         }
         members.push(start(binary, folder, name, &flags).await);
@@ -135,7 +130,7 @@ pub(super) async fn grow_cluster(binary: &Path, folder: &Path, more: &str) -> Ve
     members
 }
 
-async fn restart_cluster(binary: &Path, folder: &Path) -> Vec<Process> {
+async fn restart_cluster(binary: &Path, folder: &Path) -> Vec<Server> {
     futures::future::join_all(MEMBERS.map(|name| start(binary, folder, name, ""))).await
 }
 

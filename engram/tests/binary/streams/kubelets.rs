@@ -9,9 +9,9 @@ use rustix::process::Signal;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::cluster::{MIB, MockCluster, PODS, SPDY, format_response, until};
+use super::cluster::{MIB, MockCluster, PODS, SPDY, format_response};
 use super::mock::repeated;
-use crate::support::TIMEOUT;
+use crate::support::*;
 
 const LOOPBACK: &[&str; 1] = &["127.0.0.1"];
 
@@ -74,12 +74,12 @@ async fn exec_needs_create_permission_passes_admission_and_is_audited_until_it_e
     assert!(!line().await.contains("Bearer"));
     assert_eq!(line().await, "typed");
     let is_audited = |stage: &str| {
-        let log = std::fs::read_to_string(cluster.folder.path().join("audit.log")).expect("a log");
+        let log = std::fs::read_to_string(cluster.rig.path("audit.log")).expect("a log");
         log.lines().any(|line| line.contains(stage) && line.contains("\"code\":101"))
     };
     assert!(is_audited("ResponseStarted") && !is_audited("ResponseComplete"));
     drop(lines);
-    until("the end is audited", || is_audited("ResponseComplete")).await;
+    wait_until("the end is audited", async || is_audited("ResponseComplete")).await;
 
     let rbac = "/apis/rbac.authorization.k8s.io/v1";
     let role = json!({"rules": [{"apiGroups": [""], "resources": ["*"], "verbs": ["get"]}]});
@@ -117,19 +117,23 @@ async fn large_streams_slow_readers_and_dropped_connections_use_bounded_memory()
     let mut cluster = MockCluster::start(LOOPBACK).await;
     let log = |container: &str| format!("{PODS}/p/log?container={container}&timeout=1ms");
     assert!(cluster.get(&log("broken"), &[]).await.collect().await.is_err());
-    let before = cluster.memory_peak();
+    let before = cluster.api.peak_memory_mib();
     let unread = (
         cluster.get(&log("endless"), &[]).await,
         cluster.get(&log("silent"), &[]).await,
         cluster.websocket(&log("endless"), "binary.k8s.io").await,
         cluster.upgraded(&format!("{PODS}/p/attach?container=endless"), SPDY).await,
     );
-    until("the kubelet must wait", || cluster.kubelet.sent.swap(0, SeqCst) == 0).await;
+    wait_until("the kubelet must wait", async || {
+        pause(std::time::Duration::from_millis(200)).await;
+        cluster.kubelet.sent.swap(0, SeqCst) == 0
+    })
+    .await;
     cluster
         .wait_for_response("/metrics", &[], "apiserver_longrunning_requests{verb=\"CONNECT\"} 4")
         .await;
     drop(unread);
-    until("the kubelet's connections end", || cluster.kubelet.open() == 0).await;
+    wait_until("the kubelet's connections end", async || cluster.kubelet.open() == 0).await;
     cluster
         .wait_for_response("/metrics", &[], "apiserver_longrunning_requests{verb=\"CONNECT\"} 0")
         .await;
@@ -139,10 +143,9 @@ async fn large_streams_slow_readers_and_dropped_connections_use_bounded_memory()
         let frame = endless.frame().await.expect("it goes on").expect("it is not broken");
         count += frame.into_data().expect("data").len();
     }
-    let growth = cluster.memory_peak().saturating_sub(before);
-    assert!(growth < 48 * MIB, "{} MiB", growth / MIB);
-    let (rest, (status, _)) =
-        tokio::join!(endless.collect(), cluster.api.process.stop(Signal::TERM));
+    let growth = cluster.api.peak_memory_mib().saturating_sub(before);
+    assert!(growth < 48, "{growth} MiB");
+    let (rest, (status, _)) = tokio::join!(endless.collect(), cluster.api.stop(Signal::TERM));
     assert!(rest.is_err() && status.success(), "a server that stops breaks the log off");
 }
 
@@ -160,7 +163,7 @@ async fn logs_and_watches_come_over_websocket() {
     }
     let mut watch = cluster.websocket(&format!("{PODS}?watch=true"), "any").await;
     for (event, label) in [("ADDED", "a"), ("MODIFIED", "b")] {
-        let message = tokio::time::timeout(TIMEOUT, watch.next()).await.expect("in time");
+        let message = in_time("a response", watch.next()).await;
         let message = message.expect("an event").expect("valid");
         assert!(message.is_text());
         let message: serde_json::Value =
@@ -192,11 +195,11 @@ async fn an_extension_server_gets_bodies_of_any_size_and_upgraded_connections() 
     cluster.create("/apis/apiregistration.k8s.io/v1/apiservices", "v1.a.test", registration).await;
     let path = "/apis/a.test/v1/disks/d/content";
     cluster.wait_for_response(path, &[], "200 GET").await;
-    let before = cluster.memory_peak();
+    let before = cluster.api.peak_memory_mib();
     let response =
         format_response(cluster.send("PUT", path, &[], repeated(vec![0; MIB], 128)).await).await;
     assert!(response.ends_with("\n134217728 bytes"), "{response}");
-    assert!(cluster.memory_peak() < before + 48 * MIB);
+    assert!(cluster.api.peak_memory_mib() < before + 48);
     let mut lines = BufReader::new(cluster.upgraded(path, SPDY).await).lines();
     assert_eq!(lines.next_line().await.expect("read"), Some(format!("GET {path}")));
 }

@@ -1,14 +1,11 @@
 //! `kubectl logs` and `kubectl exec` on simulated nodes.
 
-use crate::kubernetes::Kubectl;
-use crate::support::{Process, free_ports};
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn a_simulated_pod_has_a_log_and_runs_simple_commands() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (_dev, _) = Process::dev(folder.path(), free_ports(), &["--sim-nodes", "1"]).await;
-    let kubectl = Kubectl::find(&folder.path().join("kubeconfig"));
+    let (_folder, _dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     kubectl.ok("run web --image=web --env=COLOUR=blue").await;
     kubectl.ok("run lost --image=missing").await;
     kubectl.ok("run again --image=busybox -- echo once more").await;

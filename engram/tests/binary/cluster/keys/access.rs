@@ -3,7 +3,8 @@
 use std::fs::File;
 
 use super::{OpenConnection, etcdctl, etcdctl_command, is_valid, kubectl_with, under_load, write};
-use crate::cluster::rig::{TestServer, start_cluster, wait_until};
+use crate::cluster::rig::{TestServer, start_cluster};
+use crate::support::*;
 
 async fn check_denied(server: &TestServer, env: &str, line: &str) {
     let text = etcdctl(server, env, line).await;

@@ -7,22 +7,17 @@ mod rotation;
 
 use std::cell::Cell;
 use std::fs;
-use std::sync::Arc;
 use std::time::Duration;
 
 use controllers::joining::ClusterAdmin;
-use credentials::reload::{FileReader, PairFiles};
-use credentials::{Certificate, ServerTrust};
-use rustls::ClientConfig;
-use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::sign::SingleCertAndKey;
+use credentials::Certificate;
+use rig::x509::Pair;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 
-use super::rig::{TestServer, wait_until};
-use crate::kubernetes::Kubectl;
+use super::rig::TestServer;
+use crate::support::*;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 
@@ -42,9 +37,7 @@ async fn under_load<T>(servers: &[TestServer], work: impl Future<Output = T>) ->
             clients.rotate_left(1);
             let read = clients[0].get(&format!("{SECRETS}/{name}")).await;
             assert_eq!(read.expect("no read fails")["data"], secret["data"]);
-            let mut pulse = tokio::time::interval(Duration::from_millis(50));
-            pulse.reset();
-            pulse.tick().await;
+            pause(Duration::from_millis(50)).await;
         }
     };
     let work = async {
@@ -69,7 +62,7 @@ fn write(server: &TestServer, name: &str, text: &str) {
 
 fn kubectl_with(server: &TestServer, file: &str, kubeconfig: &str) -> Kubectl {
     write(server, file, kubeconfig);
-    Kubectl::find(&server.home.path().join(file))
+    Kubectl::new(&server.home.path().join(file))
 }
 
 fn read_keyring(server: &TestServer) -> Value {
@@ -84,18 +77,14 @@ fn is_valid(pem: &str) -> bool {
 /// Starts unmodified etcdctl with the variables of a file in `home`.
 fn etcdctl_command(server: &TestServer, env: &str, line: &str) -> tokio::process::Command {
     let program = rig::peers_with(&["etcdctl"]).join("etcdctl");
-    let script = format!(
-        ". ./{env} && exec {} --dial-timeout=20s --command-timeout=20s {line} 2>&1",
-        program.display()
-    );
-    let mut command = crate::support::command("/bin/sh".as_ref(), &["-c", &script]);
+    let script = format!(". ./{env} && exec {} {} {line} 2>&1", program.display(), long_timeouts());
+    let mut command = command("/bin/sh".as_ref(), &["-c", &script]);
     command.current_dir(server.home.path());
     command
 }
 
 async fn etcdctl(server: &TestServer, env: &str, line: &str) -> String {
-    let output = etcdctl_command(server, env, line).output().await.expect("it runs");
-    String::from_utf8_lossy(&output.stdout).into_owned()
+    run_to_end(&mut etcdctl_command(server, env, line)).await.1
 }
 
 /// A TLS connection that presents a certificate, and stays open between requests.
@@ -104,19 +93,8 @@ struct OpenConnection(tokio_rustls::client::TlsStream<TcpStream>);
 impl OpenConnection {
     /// Connects to the API port plus `offset`, with a `.pem` file in `home`.
     async fn open(server: &TestServer, offset: u16, pem: &str) -> Self {
-        let path = server.home.path().join(pem);
-        let pair =
-            FileReader::default().read_pair(&PairFiles { certificate: path.clone(), key: path });
-        let config = ClientConfig::builder()
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ServerTrust::anyone(
-                default_provider().into(),
-            )))
-            .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(pair.expect("a pair"))));
-        let socket =
-            TcpStream::connect((server.address, server.port + offset)).await.expect("open");
-        let name = server.address.try_into().expect("an address");
-        Self(TlsConnector::from(Arc::new(config)).connect(name, socket).await.expect("TLS"))
+        let pair = Pair::read(&server.home.path().join(pem));
+        Self(dial(server.port + offset, None, Some(&pair)).await)
     }
 
     /// Sends a request, and returns the status line of the response or the connection's error.

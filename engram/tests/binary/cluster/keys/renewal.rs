@@ -11,7 +11,8 @@ use super::revocation::{WATCH, assert_ended};
 use super::{
     OpenConnection, check_controllers, etcdctl, is_valid, read_keyring, under_load, write,
 };
-use crate::cluster::rig::{start_cluster, wait_until};
+use crate::cluster::rig::start_cluster;
+use crate::support::*;
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
@@ -90,7 +91,11 @@ async fn a_certificate_from_a_clock_that_was_ahead_is_replaced() {
 async fn a_foreign_ca_near_its_end_is_reported_and_signs_its_successor() {
     let [mut server] = start_cluster("--store-only").await;
     server.stop().await;
-    let mut params = apiserver::serve::pki::ca_params("adopted".to_owned());
+    let mut params = rcgen::CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "adopted");
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    params.key_usages = vec![rcgen::KeyUsagePurpose::KeyCertSign];
+    params.not_before = (SystemTime::now() - Duration::from_secs(24 * 3600)).into();
     let organization = DnValue::PrintableString("Example".try_into().expect("printable"));
     params.distinguished_name.push(DnType::OrganizationName, organization);
     params.not_after = (SystemTime::now() + Duration::from_secs(30 * 24 * 3600)).into();

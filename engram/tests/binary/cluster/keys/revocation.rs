@@ -1,22 +1,20 @@
 //! Tests `engram cluster revoke` and `access`, and the other ways in which access ends.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use controllers::joining::{ClusterAdmin, ClusterApi, JoinError, JoinToken, KubeletCertificate};
 use credentials::digest::sha256_hex;
 use credentials::{Certificate, pem};
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
-use rustls::ServerConfig;
-use rustls::sign::SingleCertAndKey;
+use rcgen::KeyPair;
+use rig::x509::signing_request;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
-use tokio_rustls::TlsAcceptor;
 
 use super::{OpenConnection, write};
-use crate::cluster::rig::{TestServer, start_cluster, wait_until};
+use crate::cluster::rig::{TestServer, start_cluster};
 use crate::cluster::security::read_pair;
+use crate::support::*;
 
 const API: u16 = 0;
 const STORE: u16 = 1;
@@ -78,14 +76,10 @@ async fn request_worker(
     name: &str,
 ) -> Result<String, JoinError> {
     let key = KeyPair::generate().expect("a key");
-    let mut params = CertificateParams::default();
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
-    params.distinguished_name.push(DnType::CommonName, format!("system:node:{name}"));
-    let request = params.serialize_request(&key).and_then(|it| it.pem()).expect("a request");
+    let request = signing_request("system:nodes", &format!("system:node:{name}"), &[], &key);
     let api = ClusterApi::new(&admin.endpoint.kubeconfig(user)).await?;
     let issued = api.request_certificate(KubeletCertificate::Client, request, false);
-    let issued = tokio::time::timeout(END_TIMEOUT * 4, issued).await.expect("a decision");
+    let issued = in_time("a decision", issued).await;
     Ok(issued? + &key.serialize_pem())
 }
 
@@ -109,13 +103,12 @@ async fn create_node(admin: &ClusterAdmin, port: u16) {
 
 /// Starts a kubelet that accepts one upgrade, and returns its port.
 async fn start_kubelet(server: &TestServer) -> u16 {
-    let pair = Arc::new(SingleCertAndKey::from(read_pair(server, "apiserver.pem")));
-    let config = ServerConfig::builder().with_no_client_auth().with_cert_resolver(pair);
+    let acceptor = tls_acceptor(&read_pair(server, "apiserver.pem"));
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     tokio::spawn(async move {
         let socket = listener.accept().await?.0;
-        let mut stream = TlsAcceptor::from(Arc::new(config)).accept(socket).await?;
+        let mut stream = acceptor.accept(socket).await?;
         stream.read_u8().await?;
         let head = "HTTP/1.1 101 Switching\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n";
         stream.write_all(head.as_bytes()).await?;

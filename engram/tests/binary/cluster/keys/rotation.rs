@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{OpenConnection, check_controllers, kubectl_with, read_keyring, under_load, write};
-use crate::cluster::rig::{TestServer, start_cluster, wait_until};
+use crate::cluster::rig::{TestServer, start_cluster};
+use crate::support::*;
 
 const KEYRING: &str = "cluster/keyring.json";
 

@@ -4,19 +4,17 @@ use std::fs;
 use std::path::Path;
 
 use super::*;
-use crate::kubernetes::Kubectl;
-use crate::support::{self, Process, engram, free_ports};
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 const SETTINGS: &str = include_str!("../../../../../build/package/etc/control-plane.env");
 
 /// Lays the released data out below `root` as the package does, and starts the store and the API
 /// server on it.
-async fn start_packaged(root: &Path, port: u16) -> (Process, tokio::process::Child) {
+async fn start_packaged(root: &Path, port: u16) -> (Server, tokio::process::Child) {
     let (data, etc) = (root.join("var/lib/engram"), root.join("etc/engram"));
     [&data, &etc].into_iter().try_for_each(fs::create_dir_all).expect("created");
     let archive = format!("{RELEASED}/0.2.0/dev.tgz");
-    let mut tar = support::command(Path::new("tar"), &["-xzf", &archive, "--strip-components=1"]);
+    let mut tar = command(Path::new("tar"), &["-xzf", &archive, "--strip-components=1"]);
     assert!(tar.current_dir(&data).status().await.expect("it runs").success());
     let store_dir = data.join("control-plane-store");
     fs::rename(data.join("n1"), &store_dir).expect("moved");
@@ -30,13 +28,13 @@ async fn start_packaged(root: &Path, port: u16) -> (Process, tokio::process::Chi
     fs::write(etc.join("control-plane.env"), settings.replace("10.244.", "10.200."))
         .expect("written");
 
-    let store = Process::server(engram(), &["server"], &store_dir, free_ports()).await;
+    let store = start_member(&store_dir, free_ports(), "").await;
     let line = format!(
         "apiserver --etcd-servers=http://127.0.0.1:{} --cert-dir=var/lib/engram/kubernetes \
          --service-cluster-ip-range=10.96.0.0/16 --generate-front-proxy-certs {flags}",
         store.port
     );
-    let mut apiserver = support::command(engram(), &line.split_whitespace().collect::<Vec<_>>());
+    let mut apiserver = command(engram(), &line.split_whitespace().collect::<Vec<_>>());
     (
         store,
         apiserver.current_dir(root).stderr(std::process::Stdio::null()).spawn().expect("it starts"),
@@ -51,7 +49,7 @@ async fn an_adopted_control_plane_keeps_objects_keys_and_flags_and_grows_to_thre
     let (mut store, mut apiserver) = start_packaged(&root, port).await;
     let kubeconfig = root.join("var/lib/engram/kubernetes/admin.kubeconfig");
     wait_until("the kubeconfig", async || kubeconfig.exists()).await;
-    let kubectl = Kubectl::find(&kubeconfig);
+    let kubectl = Kubectl::new(&kubeconfig);
     wait_until("the API server", async || kubectl.run("get --raw /readyz").await.0 == 0).await;
     kubectl.ok("-n shop create secret generic sealed --from-literal=a=1").await;
     kubectl.ok("-n shop create configmap sealed --from-literal=a=2").await;
@@ -90,7 +88,7 @@ async fn an_adopted_control_plane_keeps_objects_keys_and_flags_and_grows_to_thre
     assert_eq!(kubectl.ok(&format!("--server={} {list}", others[1].url())).await, objects);
 
     let way_back = root.join("var/lib/engram/control-plane-store");
-    let store = Process::server(engram(), &["server"], &way_back, store.port).await;
+    let store = start_member(&way_back, store.port, "").await;
     assert!(store.get("/registry/configmaps/shop/sealed").await.is_some());
     assert_eq!(store.get("/registry/services/specs/default/low").await, None);
 }

@@ -10,7 +10,8 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
-use super::rig::{TestServer, wait_until};
+use super::rig::TestServer;
+use crate::support::*;
 
 /// The exit code of a server that is no longer part of its cluster.
 const LEFT: Option<i32> = Some(78);

@@ -3,58 +3,53 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use credentials::{ServerTrust, TrustedCertificates, pem};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use rustls::ClientConfig;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rig::x509::Pair;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::x509::{Pair, from_base64};
-use crate::support::{Process, TIMEOUT, command, engram, free_ports};
+use super::*;
 
-pub(super) type Headers<'a> = &'a [(&'a str, &'a [u8])];
+pub(crate) type Headers<'a> = &'a [(&'a str, &'a [u8])];
 
 /// A store, and the folder in which API servers run.
-pub(super) struct Rig {
-    pub(super) store: Process,
-    pub(super) port: u16,
-    pub(super) folder: tempfile::TempDir,
+pub(crate) struct Rig {
+    pub(crate) store: Server,
+    pub(crate) port: u16,
+    pub(crate) folder: tempfile::TempDir,
 }
 
 impl Rig {
-    pub(super) async fn start() -> Self {
+    pub(crate) async fn start() -> Self {
         let (folder, port) = (tempfile::tempdir().expect("a folder"), free_ports());
-        let store =
-            Process::server(engram(), &["server"], &folder.path().join("store"), port).await;
+        let store = start_member(&folder.path().join("store"), port, "").await;
         Rig { store, port: port + 100, folder }
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    pub(super) fn write(&self, name: &str, text: &str) {
+    pub(crate) fn write(&self, name: &str, text: &str) {
         let path = self.path(name);
         std::fs::create_dir_all(path.parent().expect("a folder")).expect("created");
         std::fs::write(path, text).expect("written");
     }
 
     /// Writes `stem.crt` and `stem.key`.
-    pub(super) fn write_pair(&self, stem: &str, pair: &Pair) {
+    pub(crate) fn write_pair(&self, stem: &str, pair: &Pair) {
         self.write(&format!("{stem}.crt"), &pair.certificate);
         self.write(&format!("{stem}.key"), &pair.key);
     }
 
     /// Returns the files of the certificate folder, `pki`.
-    pub(super) fn cert_dir(&self) -> BTreeMap<String, String> {
+    pub(crate) fn cert_dir(&self) -> BTreeMap<String, String> {
         let entries = std::fs::read_dir(self.path("pki")).into_iter().flatten().flatten();
         let read = |it: std::fs::DirEntry| {
             let text = std::fs::read_to_string(it.path()).expect("a file");
@@ -63,20 +58,19 @@ impl Rig {
         entries.map(read).collect()
     }
 
-    pub(super) fn command(&self, line: &str) -> tokio::process::Command {
+    pub(crate) fn command(&self, line: &str) -> tokio::process::Command {
         let mut command = command(engram(), &line.split_whitespace().collect::<Vec<_>>());
         command.current_dir(self.folder.path());
         command
     }
 
     /// Runs a command to completion, and returns whether it succeeded and its standard error.
-    pub(super) async fn run(&self, line: &str) -> (bool, String) {
-        let output = tokio::time::timeout(TIMEOUT, self.command(line).output()).await;
-        let output = output.unwrap_or_else(|_| panic!("{line} keeps running")).expect("it runs");
-        (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+    pub(crate) async fn run(&self, line: &str) -> (bool, String) {
+        let (code, _, error) = run_to_end(&mut self.command(line)).await;
+        (code == 0, error)
     }
 
-    pub(super) fn apiserver_line(&self, flags: &str) -> String {
+    pub(crate) fn apiserver_line(&self, flags: &str) -> String {
         format!(
             "apiserver --etcd-servers=http://127.0.0.1:{} --bind-address=127.0.0.1 \
              --secure-port={} --cert-dir=pki {flags}",
@@ -84,54 +78,45 @@ impl Rig {
         )
     }
 
-    pub(super) async fn apiserver(&self, flags: &str) -> Process {
-        let child = self.command(&self.apiserver_line(flags)).spawn().expect("it starts");
-        Process::once_logged(child, self.port, "ready to serve").await
+    pub(crate) async fn apiserver(&self, flags: &str) -> Server {
+        self.start_until(&self.apiserver_line(flags), self.port, "ready to serve").await
+    }
+
+    /// Starts `engram LINE`, which serves on `port`, and waits until it logs a text.
+    pub(crate) async fn start_until(&self, line: &str, port: u16, logged: &str) -> Server {
+        Server::once_logged(self.command(line).spawn().expect("it starts"), port, logged).await
+    }
+
+    /// Starts the controllers as the administrator, and waits until they log a text.
+    pub(crate) async fn controllers(&self, flags: &str, logged: &str) -> Server {
+        let port = self.port + 100;
+        let line = format!("controllers --kubeconfig=pki/admin.kubeconfig --secure-port={port}");
+        self.start_until(&format!("{line} {flags}"), port, logged).await
+    }
+
+    /// Starts an API server, and returns it with the administrator's kubectl.
+    pub(crate) async fn serve(&self, flags: &str) -> (Server, Kubectl) {
+        (self.apiserver(flags).await, Kubectl::new(&self.kubeconfig()))
+    }
+
+    /// Returns the path of the generated administrator's kubeconfig.
+    pub(crate) fn kubeconfig(&self) -> PathBuf {
+        self.path("pki/admin.kubeconfig")
     }
 
     /// Connects with the generated administrator's kubeconfig.
-    pub(super) async fn admin(&self) -> Client {
-        Client::from_kubeconfig(self.port, &self.path("pki/admin.kubeconfig")).await
+    pub(crate) async fn admin(&self) -> Client {
+        Client::from_kubeconfig(self.port, &self.kubeconfig()).await
     }
 }
 
 /// Opens a TLS connection. Without `ca`, any server is accepted.
-pub(super) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> TlsStream<TcpStream> {
-    dial_name("127.0.0.1", port, ca, user).await
-}
-
-/// Like [`dial`], but asks the local server for the certificate of another name.
-pub(super) async fn dial_name(
-    name: &'static str,
-    port: u16,
-    ca: Option<&str>,
-    user: Option<&Pair>,
-) -> TlsStream<TcpStream> {
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let trust = match ca.map(|ca| pem::certificates(ca.as_bytes()).expect("PEM")) {
-        None => ServerTrust::anyone(Arc::clone(&provider)),
-        Some(cas) => ServerTrust::from_cas(Arc::clone(&provider), TrustedCertificates::new(&cas)),
-    };
-    let builder =
-        ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(trust));
-    let config = match user {
-        None => builder.with_no_client_auth(),
-        Some(Pair { certificate, key }) => {
-            let key = pem::private_key(key.as_bytes()).expect("PEM");
-            let key = provider.key_provider.load_private_key(key).expect("a key");
-            let chain = pem::certificates(certificate.as_bytes()).expect("PEM");
-            let identity = SingleCertAndKey::from(CertifiedKey::new(chain, key));
-            builder.with_client_cert_resolver(Arc::new(identity))
-        }
-    };
-    let socket = TcpStream::connect(("127.0.0.1", port)).await.expect("the port is open");
-    socket.set_nodelay(true).expect("set");
-    let name = name.try_into().expect("a name");
-    TlsConnector::from(Arc::new(config)).connect(name, socket).await.expect("the server is trusted")
+pub(crate) async fn dial(port: u16, ca: Option<&str>, user: Option<&Pair>) -> TlsStream<TcpStream> {
+    connect_tls(client_config(ca, user), "127.0.0.1", port).await.expect("the server is trusted")
 }
 
 /// Returns the CAs and the user's certificate and key from a kubeconfig that Engram wrote.
-pub(super) fn read_kubeconfig(path: &Path) -> (String, Pair) {
+pub(crate) fn read_kubeconfig(path: &Path) -> (String, Pair) {
     let file: Value = serde_json::from_slice(&std::fs::read(path).expect("a file")).expect("JSON");
     let user = &file["users"][0]["user"];
     let [certificate, key] =
@@ -141,23 +126,23 @@ pub(super) fn read_kubeconfig(path: &Path) -> (String, Pair) {
 }
 
 /// A client with a single HTTP/1.1 connection.
-pub(super) struct Client(SendRequest<String>);
+pub(crate) struct Client(SendRequest<String>);
 
 impl Client {
-    pub(super) async fn connect(port: u16, ca: Option<&str>, user: Option<&Pair>) -> Self {
+    pub(crate) async fn connect(port: u16, ca: Option<&str>, user: Option<&Pair>) -> Self {
         let stream = TokioIo::new(dial(port, ca, user).await);
         let (sender, connection) = handshake(stream).await.expect("HTTP/1.1");
         tokio::spawn(connection);
         Client(sender)
     }
 
-    pub(super) async fn from_kubeconfig(port: u16, path: &Path) -> Self {
+    pub(crate) async fn from_kubeconfig(port: u16, path: &Path) -> Self {
         let (ca, user) = read_kubeconfig(path);
         Self::connect(port, Some(&ca), Some(&user)).await
     }
 
     /// Sends a request such as `GET /api`, and returns the status code and the body.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &mut self,
         line: &str,
         headers: Headers<'_>,
@@ -179,12 +164,12 @@ impl Client {
         (code, serde_json::from_slice(&body).unwrap_or_default())
     }
 
-    pub(super) async fn get(&mut self, path: &str) -> (u16, Value) {
+    pub(crate) async fn get(&mut self, path: &str) -> (u16, Value) {
         self.send(&format!("GET {path}"), &[], &Value::Null).await
     }
 
     /// Returns the user that a request authenticates as, or the status code if it fails.
-    pub(super) async fn user_info(&mut self, headers: Headers<'_>) -> Result<Value, u16> {
+    pub(crate) async fn user_info(&mut self, headers: Headers<'_>) -> Result<Value, u16> {
         let line = "POST /apis/authentication.k8s.io/v1/selfsubjectreviews";
         let review = json!({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"});
         match self.send(line, headers, &review).await {
@@ -194,7 +179,7 @@ impl Client {
     }
 
     /// Returns the user's name and explicit groups, joined by spaces, or the status code.
-    pub(super) async fn whoami(&mut self, headers: Headers<'_>) -> String {
+    pub(crate) async fn whoami(&mut self, headers: Headers<'_>) -> String {
         let user = match self.user_info(headers).await {
             Ok(user) => user,
             Err(code) => return code.to_string(),
@@ -205,16 +190,11 @@ impl Client {
     }
 }
 
-/// Repeats an attempt until it returns a value, and panics after a timeout.
-pub(super) async fn eventually<T>(claim: &str, mut attempt: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    let mut pulse = tokio::time::interval(Duration::from_millis(100));
-    loop {
-        pulse.tick().await;
-        if let Some(found) = attempt().await {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "not in time: {claim}");
-        pulse.reset();
-    }
+pub(crate) fn to_base64(text: &str) -> String {
+    STANDARD.encode(text)
+}
+
+pub(crate) fn from_base64(value: &Value) -> String {
+    let bytes = STANDARD.decode(value.as_str().expect("a string")).expect("base64");
+    String::from_utf8(bytes).expect("text")
 }

@@ -1,11 +1,10 @@
 //! Runs command lines of the binary in a temporary folder.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
-use crate::cluster::rig::wait_until;
-use crate::support::{Process, command, engram};
+use super::{Backoff, MemberSpec, READY, Server, command, engram, long_timeouts, run_combined};
 
 pub(crate) const CREDENTIALS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test-secret")];
@@ -30,15 +29,16 @@ impl Shell {
 
     /// Runs `engram LINE`, and returns whether it succeeded, and its output.
     pub(crate) async fn run(&self, line: &str) -> (bool, String) {
-        let output = self.command(line).output().await.expect("it runs");
-        (
-            output.status.success(),
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-        )
+        let (code, text) = run_combined(&mut self.command(line)).await;
+        (code == 0, text)
     }
 
     pub(crate) async fn ok(&self, line: &str) -> String {
-        let (is_ok, text) = self.run(line).await;
+        let line = match line.strip_prefix("ctl ") {
+            Some(rest) if !rest.contains("-timeout") => format!("ctl {} {rest}", long_timeouts()),
+            _ => line.to_owned(),
+        };
+        let (is_ok, text) = self.run(&line).await;
         assert!(is_ok, "{line}:\n{text}");
         text
     }
@@ -49,30 +49,36 @@ impl Shell {
     }
 
     pub(crate) async fn until(&self, line: &str, wanted: &str) {
-        wait_until(wanted, async || self.run(line).await.1.contains(wanted)).await;
+        let mut backoff = Backoff::start();
+        loop {
+            let (_, text) = self.run(line).await;
+            if text.contains(wanted) {
+                return;
+            }
+            backoff.pause(&format!("{line}: no {wanted:?} in:\n{text}")).await;
+        }
     }
 
     /// Starts the member `nAT` of a cluster with these client ports.
-    pub(crate) async fn member(&self, ports: &[u16], at: usize, flags: &str) -> Process {
-        let (client, peer) = (format!("http://127.0.0.1:{}", ports[at]), ports[at] + 1);
-        let line = format!(
-            "server {} --listen-client-urls={client} --advertise-client-urls={client} \
-             --listen-peer-urls=http://127.0.0.1:{peer} {flags}",
-            identity(ports, at)
-        );
-        Process::once_logged(
-            self.command(&line).spawn().expect("it starts"),
-            ports[at],
-            "ready to serve",
-        )
-        .await
+    pub(crate) async fn member(&self, ports: &[u16], at: usize, flags: &str) -> Server {
+        let child = self.command(&format!("{} {flags}", member_line(ports, at))).spawn();
+        Server::once_logged(child.expect("it starts"), ports[at], READY).await
     }
 }
 
+/// Describes the member `nAT`, which uses the default data directory.
+fn describe(ports: &[u16], at: usize) -> MemberSpec {
+    MemberSpec { data_dir: PathBuf::new(), ..MemberSpec::cluster(Path::new(""), ports).remove(at) }
+}
+
+/// Returns the command line of [`Shell::member`].
+pub(crate) fn member_line(ports: &[u16], at: usize) -> String {
+    format!("server {}", describe(ports, at).flags().join(" "))
+}
+
+/// Returns the flags that restore the data of [`Shell::member`].
 pub(crate) fn identity(ports: &[u16], at: usize) -> String {
-    let url = |at: usize| format!("http://127.0.0.1:{}", ports[at] + 1);
-    let cluster = Vec::from_iter((0..ports.len()).map(|at| format!("n{at}={}", url(at)))).join(",");
-    format!("--name=n{at} --initial-cluster={cluster} --initial-advertise-peer-urls={}", url(at))
+    describe(ports, at).restore_flags().join(" ")
 }
 
 /// Asserts that a text has lines that match the patterns, in their order.
