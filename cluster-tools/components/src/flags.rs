@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
-use server::config::{guard_credentials, mask_url_value, mask_value, nearest};
+use server::config::{FlagToken, go_bool, guard_credentials, mask_url_value, mask_value, nearest};
 
 /// The flag that lists the settings whose protection the operator waives.
 pub(crate) const WAIVER: &str = "allow-unenforced";
@@ -29,10 +29,11 @@ pub enum Treatment {
 #[derive(Debug, Clone, Copy)]
 pub struct Flag {
     /// The flag's name, without leading dashes.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     /// Whether the flag is a boolean that may be given without a value, which means true.
-    pub(crate) is_switch: bool,
-    pub(crate) treatment: Treatment,
+    pub is_switch: bool,
+    /// The effect of the flag.
+    pub treatment: Treatment,
 }
 
 /// Declares a supported flag.
@@ -76,29 +77,22 @@ impl GivenFlags {
             if arg.is_empty() {
                 continue;
             }
-            let stripped = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
-            let Some(arg) = stripped else { bail!("{:?} is not a flag", mask_url_value(arg)) };
-            let (name, value) = match arg.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => match arg.strip_prefix('v').filter(|level| level.parse::<u32>().is_ok()) {
-                    Some(level) => ("v", Some(level.to_owned())),
-                    None => (arg, None),
-                },
+            let Some(mut token) = FlagToken::split(arg) else {
+                bail!("{:?} is not a flag", mask_url_value(arg))
             };
-            let name = &name.replace('_', "-");
+            let level = token.name.strip_prefix('v').filter(|level| level.parse::<u32>().is_ok());
+            if level.is_some() && token.attached.is_none() {
+                token = FlagToken { name: "v", attached: level };
+            }
+            let name = &token.name.replace('_', "-");
             let all = || tables.iter().flat_map(|table| table.iter());
             let Some(flag) = all().find(|flag| flag.name == name) else {
                 let hint = nearest(name, all().map(|flag| flag.name));
                 let hint = hint.map(|near| format!("; did you mean --{near}?"));
                 bail!("unknown flag: --{name}{}", hint.unwrap_or_default());
             };
-            let value = match value {
-                Some(value) => value,
-                None if flag.is_switch => "true".to_owned(),
-                None => match args.next() {
-                    Some(value) => value.clone(),
-                    None => bail!("flag needs an argument: --{name}"),
-                },
+            let Some(value) = token.take_value(flag.is_switch, &mut args) else {
+                bail!("flag needs an argument: --{name}")
             };
             given.record(flag, value)?;
         }
@@ -109,7 +103,7 @@ impl GivenFlags {
         let name = flag.name;
         let value = match flag.is_switch {
             false => value,
-            true => match parse_switch(&value) {
+            true => match go_bool(&value) {
                 Some(is_on) => is_on.to_string(),
                 None => bail!("invalid argument {value:?} for --{name}: true or false"),
             },
@@ -195,15 +189,6 @@ impl GivenFlags {
     }
 }
 
-/// Parses a boolean. Compat: these are the spellings that Go accepts.
-pub(crate) fn parse_switch(value: &str) -> Option<bool> {
-    match value {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
-}
-
 /// Renders the help text for a component's flags.
 pub fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
     let mut text = format!("{usage}\n\n");
@@ -221,7 +206,7 @@ pub fn help(usage: &str, tables: &[&'static [Flag]]) -> String {
 fn page(components: &[(&str, &str, &[&'static [Flag]])]) -> String {
     let mut page = String::from(
         "# Flags of `engram apiserver` and `engram controllers`\n\n\
-         Generated from the tables in `engram/src`; a test compares them. A flag has the name\n\
+         `make fix` generates this page from `cluster-tools/components`. A flag has the name\n\
          that it has in Kubernetes, or is specific to Engram. An ignored flag causes one\n\
          warning; an unlisted flag makes the startup fail. A switch\n\
          without a value means true. Defaults are in parentheses.\n\n\
@@ -251,15 +236,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn component_flags_reference_page_matches_the_flag_tables() {
+    fn generated_page_of_component_flags() {
         let page = page(&[
             ("engram apiserver", "kube-apiserver 1.37", &crate::apiserver::flags::TABLES),
             ("engram controllers", "kube-controller-manager 1.37", &crate::controllers::TABLES),
             ("kube-scheduler", "kube-scheduler 1.37", &crate::controllers::SCHEDULER_TABLES),
         ]);
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/component-flags.md");
-        let written = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(written == page, "write this into docs/reference/component-flags.md:\n{page}");
+        rig::generated::check_page("docs/reference/component-flags.md", &page);
     }
 
     #[test]

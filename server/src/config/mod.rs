@@ -53,7 +53,7 @@ pub use secrets::{
 };
 pub use server_config::{MetricsDetail, ServerConfig, SocketOptions};
 pub use spans::{SAMPLES_OF, SpanSettings};
-pub use text::nearest;
+pub use text::{FlagToken, go_bool, nearest};
 pub use tls::{AllowedNames, CIPHER_SUITES, DeniedNames, TlsFiles, TlsSettings, TlsVersion};
 pub use upkeep::UpkeepSettings;
 pub use urls::{Endpoint, Scheme};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use go_text::duration;
 
 use super::secrets::{mask_url_value, mask_value};
-use super::text::{NumberProblem, go_bool, go_integer, nearest};
+use super::text::{FlagToken, NumberProblem, go_bool, go_integer, nearest};
 use super::{ConfigError, FLAGS, Flag, FlagKind};
 
 /// Where a value came from.
@@ -82,21 +82,12 @@ pub fn parse(
             }
             break;
         }
-        let Some(body) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
-            return Err(not_a_flag(word));
-        };
-        let (name, inline) = match body.split_once('=') {
-            Some((name, value)) => (name, Some(value.to_owned())),
-            None => (body, None),
-        };
+        let token = FlagToken::split(word).ok_or_else(|| not_a_flag(word))?;
+        let name = token.name;
         let flag = find_flag(name, &mut given.warnings)?;
-        let value = match (inline, flag.kind) {
-            (Some(value), _) => value,
-            (None, FlagKind::Bool | FlagKind::Anything) => "true".to_owned(),
-            (None, _) => args
-                .next()
-                .cloned()
-                .ok_or_else(|| ConfigError::new(format!("flag needs an argument: -{name}")))?,
+        let is_switch = matches!(flag.kind, FlagKind::Bool | FlagKind::Anything);
+        let Some(value) = token.take_value(is_switch, &mut args) else {
+            return Err(ConfigError::new(format!("flag needs an argument: -{name}")));
         };
         let value = normalize_value(flag, value, &format!("flag -{name}"))?;
         given.values.insert(flag.name, (value, ValueSource::Argument));

@@ -1,5 +1,32 @@
-//! Parses single values as Go's flag package does, and suggests the closest known name for a typo.
-//! Must not know: which flag a value belongs to.
+//! Parses flags and values as Go does, and suggests the closest known name for a typo.
+//! Must not know: which flags exist.
+
+use std::slice::Iter;
+
+/// A flag on a command line, in the syntax that etcd and the Kubernetes components share.
+#[derive(Debug, Clone, Copy)]
+pub struct FlagToken<'a> {
+    /// The name, without its one or two dashes.
+    pub name: &'a str,
+    /// The value, if it is part of the same word.
+    pub attached: Option<&'a str>,
+}
+
+impl<'a> FlagToken<'a> {
+    /// Splits `--name=value` or `--name`. Returns `None` for a word without a leading dash.
+    pub fn split(word: &'a str) -> Option<Self> {
+        let body = word.strip_prefix("--").or_else(|| word.strip_prefix('-'))?;
+        let mut parts = body.splitn(2, '=');
+        Some(Self { name: parts.next()?, attached: parts.next() })
+    }
+
+    /// Returns the flag's value. Without an attached value, a switch is true, and any other flag
+    /// takes the next word, even if that word starts with a dash.
+    pub fn take_value(self, is_switch: bool, rest: &mut Iter<'_, String>) -> Option<String> {
+        let own = self.attached.or(is_switch.then_some("true"));
+        own.map(str::to_owned).or_else(|| rest.next().cloned())
+    }
+}
 
 /// The reason why a flag's number is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +67,7 @@ pub(crate) fn go_integer(text: &str) -> Result<i128, NumberProblem> {
 }
 
 /// Reads a boolean as Go does: `1 t T true TRUE True` and their opposites.
-pub(crate) fn go_bool(text: &str) -> Option<bool> {
+pub fn go_bool(text: &str) -> Option<bool> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),

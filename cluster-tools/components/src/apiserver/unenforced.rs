@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 
-use crate::flags::{Flag, GivenFlags, WAIVER, checked, parse_switch, supported};
+use crate::flags::{Flag, GivenFlags, WAIVER, checked, supported};
 
 const SIGNER: &str = "service-account-signing-endpoint";
 
@@ -61,7 +61,7 @@ pub(super) fn check(given: &mut GivenFlags) -> Result<()> {
             "--feature-gates={name}={value} has no effect: Engram has the default features of \
              Kubernetes 1.37"
         );
-        if GATES_THAT_GRANT.contains(&name) && parse_switch(value) != Some(true) {
+        if GATES_THAT_GRANT.contains(&name) && server::config::go_bool(value) != Some(true) {
             given.reject_unless_waived(name, &problem)?;
         } else {
             given.warnings.push(problem);
