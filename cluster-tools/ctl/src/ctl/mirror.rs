@@ -14,12 +14,13 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use proto::key_range::prefix_end;
 use proto::mvccpb::event::EventType;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::flags::resolve_login;
 use super::global::Global;
+use super::key_pages::KeyPages;
+use super::range::key_range;
 use super::show::notice;
 use super::watch_stream::ResumingWatch;
 use crate::ToolError;
@@ -127,12 +128,6 @@ impl MirrorOptions {
         Ok(destination)
     }
 
-    fn range(&self) -> (Vec<u8>, Vec<u8>) {
-        let prefix = self.prefix.as_bytes();
-        let start = if prefix.is_empty() { vec![0] } else { prefix.to_vec() };
-        (start, prefix_end(prefix))
-    }
-
     /// Maps a source key to its key at the destination by replacing the prefix.
     fn destination_key(&self, key: &[u8]) -> Vec<u8> {
         let new_prefix = if self.no_dest_prefix {
@@ -150,31 +145,19 @@ impl MirrorOptions {
         destination: &mut KvClient<Wire>,
         copied: &AtomicU64,
     ) -> Result<i64, ToolError> {
-        let mut client = source.kv().await?;
-        let (mut key, range_end) = self.range();
+        let (key, range_end) = key_range(&self.prefix, None, true, false)?;
+        let mut pages = KeyPages::new(source.kv().await?, key, range_end, PAGE_KEYS);
         let mut revision = 0;
-        loop {
-            let request = pb::RangeRequest {
-                key: key.clone().into(),
-                range_end: range_end.clone().into(),
-                limit: PAGE_KEYS,
-                revision,
-                ..pb::RangeRequest::default()
-            };
-            let page = client.range(request).await?.into_inner();
+        while let Some(page) = pages.next(revision).await? {
             if revision == 0 {
                 revision = page.header.map_or(0, |header| header.revision);
             }
-            let Some(last) = page.kvs.last() else { return Ok(revision) };
-            key = [&last.key[..], &[0]].concat();
             for part in page.kvs.chunks(self.max_txn_ops as usize) {
                 let puts = part.iter().map(|kv| self.put(&kv.key, &kv.value)).collect();
                 commit(destination, puts, copied).await?;
             }
-            if !page.more {
-                return Ok(revision);
-            }
         }
+        Ok(revision)
     }
 
     fn put(&self, key: &[u8], value: &bytes::Bytes) -> Request {
@@ -192,7 +175,7 @@ impl MirrorOptions {
         from: i64,
         copied: &AtomicU64,
     ) -> Result<(), ToolError> {
-        let (key, range_end) = self.range();
+        let (key, range_end) = key_range(&self.prefix, None, true, false)?;
         let create = pb::WatchCreateRequest {
             key: key.into(),
             range_end: range_end.into(),

@@ -18,6 +18,7 @@ mod endpoint;
 mod flags;
 mod following;
 mod global;
+mod key_pages;
 mod kv;
 mod lease;
 mod limit;
@@ -31,6 +32,7 @@ mod process;
 mod prompt;
 mod quoting;
 mod range;
+#[cfg(test)]
 mod reference;
 mod repair;
 mod session;
@@ -53,7 +55,6 @@ pub use console::{SendToMember, ServeConsole};
 pub use doctor::examine;
 pub use domain::FindServers;
 pub(crate) use observe::ScrapedMetrics;
-pub use reference::page as reference_page;
 
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
 

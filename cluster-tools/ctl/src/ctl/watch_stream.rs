@@ -76,16 +76,23 @@ impl<'a> ResumingWatch<'a> {
             status = &mut stream.silence => return Err(status.into()),
         };
         self.has_reached_cluster = true;
-        // A batch of historical events carries the store's current revision in its header, so the
-        // resume point is taken from the events.
-        let delivered_revision = match response.events.last().and_then(|event| event.kv.as_ref()) {
-            Some(kv) => kv.mod_revision,
-            None if response.created && self.create.start_revision > 0 => 0,
-            None => response.header.map_or(0, |header| header.revision),
-        };
-        self.create.start_revision = self.create.start_revision.max(delivered_revision + 1);
+        advance_watch(&mut self.create.start_revision, &response);
         Ok(response)
     }
+}
+
+/// Moves the revision at which a watch would resume past a response, and returns the revision up
+/// to which that response completes the events.
+pub(super) fn advance_watch(start_revision: &mut i64, response: &WatchResponse) -> i64 {
+    // A batch of historical events carries the store's current revision in its header, so the
+    // resume point is taken from the events.
+    let delivered_revision = match response.events.last().and_then(|event| event.kv.as_ref()) {
+        Some(kv) => kv.mod_revision,
+        None if response.created && *start_revision > 0 => 0,
+        None => response.header.map_or(0, |header| header.revision),
+    };
+    *start_revision = (*start_revision).max(delivered_revision + 1);
+    delivered_revision
 }
 
 impl OpenWatch {

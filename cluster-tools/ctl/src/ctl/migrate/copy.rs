@@ -17,6 +17,7 @@ use super::MigrationRun;
 use super::feed::{Feed, FeedReading, FeedUpdate, HistoryGap};
 use crate::ToolError;
 use crate::catalogue::Id;
+use crate::ctl::key_pages::KeyPages;
 
 /// How long to wait for watch events between two pages.
 const EVENT_POLL_TIMEOUT: Duration = Duration::from_millis(1);
@@ -36,11 +37,11 @@ impl MigrationRun {
         self.bar.set_length(self.from.count(&self.range).await?);
         self.bar.set_position(0);
         let end = self.range.end();
-        let mut key = self.range.first();
-        loop {
-            let page = self.from.page(key.clone(), end.clone(), PAGE_KEYS, 0).await?;
-            let next = page.kvs.last().map(|kv| [&kv.key[..], &[0]].concat());
-            let next = next.filter(|_| page.more);
+        let mut pages = KeyPages::new(self.from.kv(), self.range.first(), end.clone(), PAGE_KEYS);
+        while let Some(key) = pages.cursor.clone()
+            && let Some(page) = pages.next(0).await?
+        {
+            let next = pages.cursor.clone();
             let page_end = next.as_ref().unwrap_or(&end).clone();
             self.reconcile(key, page_end, &page.kvs).await?;
             self.bar.inc(page.kvs.len() as u64);
@@ -49,15 +50,11 @@ impl MigrationRun {
                 self.reconciled_below =
                     next.clone().max(std::mem::take(&mut self.reconciled_below));
             }
-            key = match (self.apply_pending_events(feed, next.as_deref()).await?, next) {
-                (Some(gap), _) => {
-                    self.reopen(feed, gap).await?;
-                    self.bar.set_position(0);
-                    self.range.first()
-                }
-                (None, Some(next)) => next,
-                (None, None) => break,
-            };
+            if let Some(gap) = self.apply_pending_events(feed, next.as_deref()).await? {
+                self.reopen(feed, gap).await?;
+                self.bar.set_position(0);
+                pages.cursor = Some(self.range.first());
+            }
         }
         // From here on, any key that only the target has was deleted in the source, so a repeated
         // copy may remove it.
@@ -103,7 +100,11 @@ impl MigrationRun {
         end: Vec<u8>,
         page: &[KeyValue],
     ) -> Result<(), ToolError> {
-        let mut target_kvs = self.target_keys(key, end).await?;
+        let mut target_kvs = BTreeMap::<Vec<u8>, KeyValue>::new();
+        let mut target_pages = KeyPages::new(self.to.kv(), key, end, PAGE_KEYS);
+        while let Some(found) = target_pages.next(0).await? {
+            target_kvs.extend(found.kvs.into_iter().map(|kv| (kv.key.to_vec(), kv)));
+        }
         let mut batch = CopyBatch::default();
         for kv in page {
             let existing = target_kvs.remove(&kv.key[..]);
@@ -137,22 +138,6 @@ impl MigrationRun {
             self.to.write(batch.take()).await?;
         }
         Ok(())
-    }
-
-    async fn target_keys(
-        &self,
-        mut key: Vec<u8>,
-        end: Vec<u8>,
-    ) -> Result<BTreeMap<Vec<u8>, KeyValue>, ToolError> {
-        let mut found = BTreeMap::new();
-        loop {
-            let page = self.to.page(key, end.clone(), PAGE_KEYS, 0).await?;
-            key = page.kvs.last().map(|kv| [&kv.key[..], &[0]].concat()).unwrap_or_default();
-            found.extend(page.kvs.into_iter().map(|kv| (kv.key.to_vec(), kv)));
-            if !page.more {
-                return Ok(found);
-            }
-        }
     }
 }
 

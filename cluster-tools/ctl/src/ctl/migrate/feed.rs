@@ -17,6 +17,7 @@ use tonic::{Code, Status, Streaming};
 use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
 use crate::catalogue::Id;
+use crate::ctl::watch_stream::advance_watch;
 
 /// The maximum number of attempts to reconnect, and the delay between attempts.
 const ATTEMPTS_MAX: u32 = 30;
@@ -86,13 +87,11 @@ impl Feed {
         range: &Prefix,
     ) -> Result<Self, ToolError> {
         let mut feed = Self::open(from, range, 0).await?;
-        while feed.next == 0 {
-            match feed.responses.message().await? {
-                Some(response) if response.created => feed.next = header_revision(&response) + 1,
-                Some(response) => return Err(watch_canceled_error(&response)),
-                None => return Err(Status::unavailable("the watch ended").into()),
-            }
-        }
+        match feed.responses.message().await? {
+            Some(response) if response.created => advance_watch(&mut feed.next, &response),
+            Some(response) => return Err(watch_canceled_error(&response)),
+            None => return Err(Status::unavailable("the watch ended").into()),
+        };
         Ok(feed)
     }
 
@@ -164,20 +163,14 @@ impl Feed {
                     return Err(watch_canceled_error(&response));
                 }
                 Ok(Some(response)) if response.created => {}
-                Ok(Some(response)) => return Ok(FeedReading::Update(self.record_update(response))),
+                Ok(Some(response)) => {
+                    let up_to = advance_watch(&mut self.next, &response);
+                    return Ok(FeedReading::Update(FeedUpdate { events: response.events, up_to }));
+                }
                 Ok(None) => self.reconnect(Status::unavailable("the watch ended")).await?,
                 Err(status) => self.reconnect(status).await?,
             }
         }
-    }
-
-    fn record_update(&mut self, response: pb::WatchResponse) -> FeedUpdate {
-        let last = response.events.last().and_then(|event| event.kv.as_ref());
-        // Compat: the events in a response may lag behind the revision in its header. Only a
-        // response without events guarantees that everything up to that revision was sent.
-        let up_to = last.map_or(header_revision(&response), |kv| kv.mod_revision);
-        self.next = self.next.max(up_to + 1);
-        FeedUpdate { events: response.events, up_to }
     }
 
     async fn reconnect(&mut self, mut last_error: Status) -> Result<(), ToolError> {
@@ -216,10 +209,6 @@ async fn start_watch(
     let mut client = WatchClient::new(from.channel()).max_decoding_message_size(usize::MAX);
     let responses = client.watch(ReceiverStream::new(queue)).await?.into_inner();
     Ok((requests, responses))
-}
-
-fn header_revision(response: &pb::WatchResponse) -> i64 {
-    response.header.as_ref().map_or(0, |header| header.revision)
 }
 
 fn watch_canceled_error(response: &pb::WatchResponse) -> ToolError {

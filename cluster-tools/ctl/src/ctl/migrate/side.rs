@@ -70,24 +70,6 @@ impl MigrationSide {
         Ok(self.kv().range(request).await?.into_inner().header.unwrap_or_default())
     }
 
-    /// Reads a page of keys starting at `key`, at the given revision. Revision 0 means the latest.
-    pub(super) async fn page(
-        &self,
-        key: Vec<u8>,
-        end: Vec<u8>,
-        limit: i64,
-        revision: i64,
-    ) -> Result<pb::RangeResponse, Status> {
-        let request = pb::RangeRequest {
-            key: key.into(),
-            range_end: end.into(),
-            limit,
-            revision,
-            ..Default::default()
-        };
-        Ok(self.kv().range(request).await?.into_inner())
-    }
-
     pub(super) async fn count(&self, prefix: &Prefix) -> Result<u64, ToolError> {
         let request = pb::RangeRequest {
             key: prefix.first().into(),

@@ -9,6 +9,7 @@ use super::side::{MigrationSide, Prefix};
 use crate::ToolError;
 use crate::catalogue::Id;
 use crate::ctl::global::Global;
+use crate::ctl::key_pages::KeyPages;
 
 /// The number of keys per page.
 const PAGE_KEYS: i64 = 1000;
@@ -173,10 +174,9 @@ pub(super) async fn checksum_contents(
     revision: i64,
     exact: bool,
 ) -> Result<SideContents, tonic::Status> {
-    let (mut key, end) = (range.first(), range.end());
+    let mut pages = KeyPages::new(side.kv(), range.first(), range.end(), PAGE_KEYS);
     let (mut keys, mut sum) = (0, Sha256::new());
-    loop {
-        let page = side.page(key, end.clone(), PAGE_KEYS, revision).await?;
+    while let Some(page) = pages.next(revision).await? {
         for kv in &page.kvs {
             keys += 1;
             for bytes in [&kv.key, &kv.value] {
@@ -190,12 +190,9 @@ pub(super) async fn checksum_contents(
                 }
             }
         }
-        key = page.kvs.last().map(|kv| [&kv.key[..], &[0]].concat()).unwrap_or_default();
-        if !page.more {
-            let sum = sum.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
-            return Ok(SideContents { keys, sum });
-        }
     }
+    let sum = sum.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(SideContents { keys, sum })
 }
 
 fn describe<T: PartialEq>(in_source: follow::Result<T>, in_target: follow::Result<T>) -> String {
