@@ -51,14 +51,8 @@ impl Etcd {
 }
 
 fn spawn(program: &Path, dir: &TempDir, ports: &[u16]) -> Process {
-    let [client, peer] = [0, 1].map(|port| format!("http://127.0.0.1:{}", ports[port]));
+    let spec = rig::member::MemberSpec::new(dir.path(), "a", ports[0], ports[1]).into_founder();
     let mut command = Command::new(program);
-    command
-        .args(["--name", "a", "--log-level", "error", "--unsafe-no-fsync"])
-        .arg("--data-dir")
-        .arg(dir.path().join("data"))
-        .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-        .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-        .args(["--initial-cluster", &format!("a={peer}")]);
+    command.args(spec.with("--log-level=error --unsafe-no-fsync").flags());
     Process::start("etcd", command, &dir.path().join("log")).expect("etcd starts")
 }

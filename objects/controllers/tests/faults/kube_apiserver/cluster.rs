@@ -28,17 +28,9 @@ impl Cluster {
         let tokens = format!("{TOKEN},admin,admin,\"system:masters\"\n");
         std::fs::write(path("tokens.csv"), tokens).expect("a file in the folder");
         let key = rsa_key(&path("sa.key"));
-        let (etcd, peer) = (format!("http://127.0.0.1:{etcd}"), format!("http://127.0.0.1:{peer}"));
-        let store = [
-            format!("--data-dir={}", path("etcd")),
-            format!("--listen-client-urls={etcd}"),
-            format!("--advertise-client-urls={etcd}"),
-            format!("--listen-peer-urls={peer}"),
-            format!("--initial-advertise-peer-urls={peer}"),
-            format!("--initial-cluster=default={peer}"),
-            "--log-level=error".to_owned(),
-            "--unsafe-no-fsync".to_owned(),
-        ];
+        let spec = rig::member::MemberSpec::new(folder.path(), "etcd", etcd, peer).into_founder();
+        let etcd = spec.client_url.clone();
+        let store = spec.with("--log-level=error --unsafe-no-fsync").flags();
         let api = [
             format!("--etcd-servers={etcd}"),
             format!("--secure-port={port}"),
