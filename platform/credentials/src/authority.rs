@@ -1,14 +1,15 @@
 //! A certificate authority (CA): a certificate and its key, which sign certificate requests.
 //!
-//! Invariants: no issued certificate outlives the CA's own certificate, and none is itself a CA.
-//! Only the decoded subject, names and key of a request are signed, never its raw bytes. *Source*:
-//! the signing policy of kube-controller-manager.
+//! Invariants: the certificate for a request never outlives the CA's own certificate, and is never
+//! itself a CA. Only the decoded subject, names and key of a request are signed, never its raw
+//! bytes. *Source*: the signing policy of kube-controller-manager.
 
 use yasna::models::ObjectIdentifier;
 use yasna::tags::{TAG_GENERALIZEDTIME, TAG_OID, TAG_PRINTABLESTRING, TAG_UTCTIME, TAG_UTF8STRING};
 use yasna::{DERWriter, DERWriterSeq, Tag};
 
 use crate::certificate::Certificate;
+use crate::der::{self, Element};
 use crate::key::{KeyError, SigningKey};
 use crate::names::{ATTRIBUTE_PREFIX, COMMON_NAME, ORGANIZATION, SERIAL_NUMBER, is_printable};
 use crate::pem;
@@ -112,15 +113,60 @@ impl Authority {
                 });
             });
         });
-        let signature = self.key.sign(&content)?;
+        self.add_signature(&content)
+    }
+
+    /// Signs the self-signed certificate of this CA's successor, for clients that know only this
+    /// CA. The certificate is otherwise unchanged, so the caller must have created it.
+    pub fn cross_sign(&self, successor: &str) -> Result<String, AuthorityError> {
+        let content = Certificate::from_pem(successor).and_then(|it| self.replace_issuer(&it.der));
+        self.add_signature(&content.ok_or(AuthorityError::NoCertificate)?)
+    }
+
+    /// Returns the signed part of a certificate, with this CA as its issuer.
+    fn replace_issuer(&self, certificate: &[u8]) -> Option<Vec<u8>> {
+        let [content, _, _] = Element::read(certificate)?.fields()?;
+        let [version, serial, _, _, validity, subject, key, extensions] = content.fields()?;
+        let extensions = Element::read(extensions.content)?.expect(der::SEQUENCE)?;
+        let algorithm = self.key.public().kind().signature_identifier();
+        Some(yasna::construct_der(|writer| {
+            writer.write_sequence(|writer| {
+                writer.next().write_der(&[version.raw, serial.raw].concat());
+                writer.next().write_sequence(|writer| writer.next().write_der(&algorithm));
+                writer.next().write_der(&self.name);
+                writer.next().write_der(&[validity.raw, subject.raw, key.raw].concat());
+                writer.next().write_tagged(Tag::context(3), |writer| {
+                    writer.write_sequence(|writer| {
+                        self.write_key_id(writer);
+                        writer.next().write_der(extensions);
+                    });
+                });
+            });
+        }))
+    }
+
+    fn add_signature(&self, content: &[u8]) -> Result<String, AuthorityError> {
+        let algorithm = self.key.public().kind().signature_identifier();
+        let signature = self.key.sign(content)?;
         let certificate = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
-                writer.next().write_der(&content);
+                writer.next().write_der(content);
                 writer.next().write_sequence(|writer| writer.next().write_der(&algorithm));
                 writer.next().write_bitvec_bytes(&signature, signature.len() * 8);
             });
         });
         Ok(pem::encode("CERTIFICATE", &certificate))
+    }
+
+    fn write_key_id(&self, writer: &mut DERWriterSeq<'_>) {
+        if let Some(id) = &self.key_id {
+            write_extension(writer.next(), 35, false, |writer| {
+                writer.write_sequence(|writer| {
+                    let writer = writer.next();
+                    writer.write_tagged_implicit(Tag::context(0), |writer| writer.write_bytes(id));
+                });
+            });
+        }
     }
 
     fn write_extensions(
@@ -153,14 +199,7 @@ impl Authority {
         }
         // Empty basic constraints mark the certificate as not a CA.
         write_extension(writer.next(), 19, true, |writer| writer.write_sequence(|_| {}));
-        if let Some(id) = &self.key_id {
-            write_extension(writer.next(), 35, false, |writer| {
-                writer.write_sequence(|writer| {
-                    let writer = writer.next();
-                    writer.write_tagged_implicit(Tag::context(0), |writer| writer.write_bytes(id));
-                });
-            });
-        }
+        self.write_key_id(writer);
         if !request.names.is_empty() {
             write_extension(writer.next(), 17, signed_attributes(request).is_empty(), |writer| {
                 writer.write_sequence(|writer| {

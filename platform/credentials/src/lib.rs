@@ -13,6 +13,7 @@ mod der;
 pub mod digest;
 mod extensions;
 pub mod handshake;
+pub mod issuer;
 pub mod key;
 mod key_info;
 pub mod key_set;
