@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
 use apiserver::rest::DenyList;
-use apiserver::serve::private_file;
 use futures::future::join_all;
 use serde_json::{Value, from_value, to_value};
 use server::Member;
@@ -252,7 +251,7 @@ fn read_file(folder: &ServerFolder) -> Result<Revocations> {
     let path = path_in(folder);
     let failed = || format!("cannot read {}", path.display());
     let mut entries = Revocations::default();
-    if let Some(text) = private_file::read_if_present(&path).with_context(failed)? {
+    if let Some(text) = durable::read_if_present(&path).with_context(failed)? {
         entries.merge(serde_json::from_str::<Vec<_>>(&text).with_context(failed)?);
     }
     Ok(entries)

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use apiserver::serve::private_file;
 use member::repair::CONTACTS_FILE;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -33,7 +32,7 @@ const SETUP_FILES: [&str; 5] = [CONTACTS_FILE, "kubeconfig", "pki", "keyring.jso
 pub(crate) struct ServerFolder(pub(crate) PathBuf);
 
 impl ServerFolder {
-    pub fn new(given: Option<PathBuf>) -> Result<Self> {
+    pub(crate) fn new(given: Option<PathBuf>) -> Result<Self> {
         let is_root = rustix::process::geteuid().is_root();
         let default = if is_root { "/var/lib/engram/cluster" } else { "engram-cluster" };
         let path = std::path::absolute(given.unwrap_or_else(|| default.into()))?;
@@ -72,7 +71,7 @@ impl ServerFolder {
     pub(crate) fn lock(&self) -> Result<FolderLock> {
         let is_new = !self.0.exists();
         let opened = self.0.parent().map_or(Ok(()), fs::create_dir_all);
-        let opened = opened.and_then(|()| private_file::make_folder(&self.0));
+        let opened = opened.and_then(|()| durable::make_folder(&self.0));
         let file = opened.and_then(|()| File::open(&self.0));
         let file = file.with_context(|| format!("cannot open {self}"))?;
         match file.try_lock() {
@@ -175,7 +174,7 @@ pub(crate) struct ServerState {
 }
 
 impl ServerState {
-    pub fn new(
+    pub(crate) fn new(
         phase: ServerPhase,
         server: ServerRecord,
         cluster: ClusterSettings,
@@ -209,8 +208,7 @@ impl LocalServer {
             return Ok(());
         }
         let text = serde_json::to_string_pretty(&self.state)? + "\n";
-        private_file::replace(&path, &text)
-            .with_context(|| format!("cannot write {}", path.display()))
+        durable::replace(&path, &text).with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Returns the settings that determine this server's certificates.
@@ -228,7 +226,7 @@ impl LocalServer {
     }
 
     /// Connects to this server's store member.
-    pub async fn store(&self) -> Result<StoreClient> {
+    pub(crate) async fn store(&self) -> Result<StoreClient> {
         self.store_of(&self.state.server).await
     }
 
@@ -253,7 +251,7 @@ impl LocalServer {
 }
 
 fn read_state(path: &Path) -> Result<Option<ServerState>> {
-    let Some(text) = private_file::read_if_present(path)? else { return Ok(None) };
+    let Some(text) = durable::read_if_present(path)? else { return Ok(None) };
     let value: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))?;
     let version = value.get("version").and_then(Value::as_u64);
     ensure!(version <= Some(STATE_VERSION), "a newer release of Engram wrote it");

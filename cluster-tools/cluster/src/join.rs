@@ -9,7 +9,6 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::serve::private_file;
 use clap::{ArgMatches, Args};
 use futures::future::try_join_all;
 use hyper::Uri;
@@ -58,7 +57,7 @@ pub(crate) struct JoinCommand {
 }
 
 impl JoinCommand {
-    pub async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
+    pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
         let given = GivenSettings::new(&self.setup, matches)?;
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
         launch.may_have_token = true;
@@ -209,7 +208,7 @@ fn save_identity(folder: &ServerFolder, grant: &JoinGrant) -> std::io::Result<()
         member_id: MemberId(grant.member_id),
         data_mark: DataMark(rand::random()),
     };
-    private_file::make_folder(&folder.raft_dir())?;
+    durable::make_folder(&folder.raft_dir())?;
     for parent in [&folder.0, &folder.store_dir()] {
         std::fs::File::open(parent)?.sync_all()?;
     }

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use apiserver::serve::private_file;
 use proto::etcdserverpb::RangeRequest;
 use proto::key_range::prefix_end;
 use serde::de::DeserializeOwned;
@@ -127,8 +126,7 @@ impl Roster {
 
     pub(crate) fn save(&self, folder: &ServerFolder) -> Result<()> {
         let (path, text) = (path_in(folder), serde_json::to_string_pretty(self)? + "\n");
-        private_file::replace(&path, &text)
-            .with_context(|| format!("cannot write {}", path.display()))
+        durable::replace(&path, &text).with_context(|| format!("cannot write {}", path.display()))
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &ServerRecord> {

@@ -10,7 +10,6 @@
 pub mod bench;
 pub mod catalogue;
 pub mod ctl;
-pub mod durable;
 mod endpoints;
 mod error;
 pub mod manual;
@@ -21,6 +20,7 @@ mod wire;
 pub use endpoints::connect;
 pub use error::ToolError;
 pub use source::source_dialer;
+pub use wire::is_healthy;
 
 use std::io::Write as _;
 use std::process::ExitCode;

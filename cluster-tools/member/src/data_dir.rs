@@ -10,9 +10,9 @@
 //! <data-dir>/member/discovered the initial members, if they were found by discovery
 //! ```
 
-use std::fs::{self, DirBuilder, File, TryLockError};
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
@@ -38,7 +38,7 @@ impl DataDir {
     /// Creates and locks the data directory. *Errors*: the directory cannot be created, another
     /// process has locked it, it belongs to etcd, or its restore has not finished; no data is
     /// written in these cases.
-    pub fn open(path: &Path) -> Result<Self> {
+    pub(crate) fn open(path: &Path) -> Result<Self> {
         let display_path = path.display();
         reject_etcd_directory(path)?;
         cluster_tools::util::reject_unfinished_restore(path)?;
@@ -69,18 +69,12 @@ impl DataDir {
     /// Saves the initial members that discovery found. *Durability*: on return the complete file
     /// survives a power failure.
     pub(crate) fn save_discovered(&self, members: &str) -> Result<()> {
-        let (path, new) = (self.member.join(DISCOVERED), self.member.join("discovered.new"));
-        let write = || {
-            let mut file = File::create(&new)?;
-            file.write_all(members.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(&self.member)?.sync_all()
-        };
-        write().with_context(|| format!("cannot write {}", path.display()))
+        let path = self.member.join(DISCOVERED);
+        durable::replace_with_mode(&path, members.as_bytes(), 0o666)
+            .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    pub fn state(&self) -> PathBuf {
+    pub(crate) fn state(&self) -> PathBuf {
         self.member.join("state")
     }
 
@@ -88,7 +82,7 @@ impl DataDir {
         self.member.join("reserve")
     }
 
-    pub fn log(&self) -> PathBuf {
+    pub(crate) fn log(&self) -> PathBuf {
         self.member.join("raft")
     }
 
@@ -130,7 +124,7 @@ fn reject_etcd_directory(path: &Path) -> Result<()> {
 }
 
 /// Locks a data directory against other members and tools until the returned file is dropped.
-pub fn lock(path: &Path) -> Result<File> {
+pub(crate) fn lock(path: &Path) -> Result<File> {
     let display_path = path.display();
     // This fails if the directory is not writable.
     let lock = File::options().create(true).truncate(false).write(true).open(path.join("LOCK"));
@@ -140,7 +134,7 @@ pub fn lock(path: &Path) -> Result<File> {
 }
 
 fn make_private(path: &Path) -> Result<()> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    durable::make_folder(path)?;
     let mode = fs::metadata(path)?.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         tracing::warn!(

@@ -9,7 +9,7 @@
 //! Invariant: old data is only ever renamed.
 
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,6 +22,7 @@ use sha2::{Digest as _, Sha256};
 use system::exec;
 use tokio::sync::watch;
 
+/// The file in the data directory that names the members that a repair can contact.
 pub const CONTACTS_FILE: &str = "repair-contacts";
 
 /// The error with which a member stops when its repair is granted. The process then starts again.
@@ -71,6 +72,7 @@ pub(super) fn prepare(
     })
 }
 
+/// Reads [`CONTACTS_FILE`]. Returns `None` if it is missing or damaged.
 pub fn load_contacts(folder: &Path) -> Option<RepairContacts> {
     let bytes = fs::read(folder.join(CONTACTS_FILE)).ok()?;
     let (message, hash) = bytes.split_last_chunk::<32>()?;
@@ -90,11 +92,8 @@ impl RepairDisk for MemberFiles {
 
     fn save_contacts(&self, contacts: &RepairContacts) -> io::Result<()> {
         let (path, message) = (self.folder.join(CONTACTS_FILE), contacts.encode_to_vec());
-        let mut file = File::create(path.with_extension("new"))?;
-        file.write_all(&[&message[..], &Sha256::digest(&message)].concat())?;
-        file.sync_all()?;
-        fs::rename(path.with_extension("new"), path)?;
-        File::open(&self.folder)?.sync_all()
+        let bytes = [&message[..], &Sha256::digest(&message)].concat();
+        durable::replace_with_mode(&path, &bytes, 0o666)
     }
 
     fn log_files(&self) -> io::Result<Arc<dyn LogFiles>> {

@@ -9,9 +9,9 @@ use std::{fmt, fs};
 use anyhow::{Context as _, Result};
 use controllers::joining::{ClusterAdmin, ClusterApi, CredentialFiles, KubeletCertificate};
 use credentials::Certificate;
+use credentials::issuer::KeyPair;
 use credentials::request::AlternativeName;
 use jiff::Timestamp;
-use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair, PublicKeyData as _};
 use serde_json::{Value, json};
 
 use super::files::{CLIENT_CERTIFICATE, SERVING_CERTIFICATE};
@@ -89,14 +89,15 @@ pub(super) fn read(host: &NodeHost, kind: KubeletCertificate) -> Option<Certific
 /// cluster recognizes the machine by this key.
 pub(super) fn join_key(host: &NodeHost) -> Result<KeyPair> {
     let stored = fs::read_to_string(host.path(JOIN_KEY)).unwrap_or_default();
-    KeyPair::from_pem(&stored).or_else(|_| {
-        let key = KeyPair::generate()?;
-        host.write(JOIN_KEY, &key.serialize_pem()).map(|_| key)
-    })
+    if let Some(key) = KeyPair::from_pem(&stored) {
+        return Ok(key);
+    }
+    let key = KeyPair::generate()?;
+    host.write(JOIN_KEY, &key.to_pem()).map(|_| key)
 }
 
 pub(super) fn key_digest(key: &KeyPair) -> String {
-    credentials::digest::sha256_hex(&key.subject_public_key_info())
+    credentials::digest::sha256_hex(&key.public_der())
 }
 
 /// Requests a certificate with the same alternative names as the current one. Returns the content
@@ -109,13 +110,10 @@ pub(super) async fn request(
     approves: bool,
 ) -> Result<String> {
     let names = read(host, kind).into_iter().flat_map(|it| it.names);
-    let mut params = CertificateParams::new(names.filter_map(name_text).collect::<Vec<_>>())?;
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, "system:nodes");
-    params.distinguished_name.push(DnType::CommonName, format!("system:node:{}", host.name));
-    let request = params.serialize_request(key)?.pem()?;
+    let user = format!("system:node:{}", host.name);
+    let request = key.sign_request(&user, "system:nodes", names.filter_map(name_text).collect())?;
     let certificate = api.request_certificate(kind, request, approves).await?;
-    Ok(format!("{}\n{}", certificate.trim_end(), key.serialize_pem()))
+    Ok(format!("{}\n{}", certificate.trim_end(), key.to_pem()))
 }
 
 /// Replaces the client certificate with one that an administrator requests and approves.
@@ -129,11 +127,7 @@ pub(super) async fn issue_as_admin(host: &NodeHost, admin: &ClusterAdmin) -> Res
 pub(super) fn install(host: &NodeHost, kind: KubeletCertificate, file: &str) -> Result<()> {
     let target = host.write(&link_name(kind).replace("current", "issued"), file)?;
     let link = host.path(link_name(kind));
-    let temporary = format!("{link}.new");
-    drop(fs::remove_file(&temporary));
-    std::os::unix::fs::symlink(target, &temporary)
-        .and_then(|()| fs::rename(&temporary, &link))
-        .and_then(|()| fs::File::open(host.path("pki"))?.sync_all())
+    durable::replace_link(Path::new(&link), Path::new(&target))
         .with_context(|| format!("cannot write {link}"))
 }
 

@@ -3,8 +3,8 @@
 use std::fs::{self, DirBuilder, File};
 use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use system::{RUN_FOLDER, machine};
@@ -23,8 +23,10 @@ const PORTS: [(u16, &str); 2] = [(10250, "kubelet"), (10256, "kube-proxy")];
 /// This machine, validated and locked for use as one node.
 #[derive(Debug)]
 pub struct NodeHost {
-    pub(crate) name: String,
-    pub(crate) address: Ipv4Addr,
+    /// The name of the Node object.
+    pub name: String,
+    /// The address at which other machines reach the node.
+    pub address: Ipv4Addr,
     /// The absolute path of the data directory, with symbolic links resolved.
     pub(super) data_dir: String,
     pub(super) flags: HostFlags,
@@ -144,8 +146,7 @@ fn resolve_name(data_dir: &str, wanted: Option<&str>) -> Result<String> {
 }
 
 fn create_private_directory(path: &Path) -> Result<()> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    created.with_context(|| format!("cannot create {}", path.display()))
+    durable::make_folder(path).with_context(|| format!("cannot create {}", path.display()))
 }
 
 /// Writes a file atomically, readable only by its owner. A file that already has this content is
@@ -154,11 +155,6 @@ pub(super) fn write_private(path: &str, text: &str) -> Result<()> {
     if fs::read_to_string(path).is_ok_and(|old| old == text) {
         return Ok(());
     }
-    let temp_path = PathBuf::from(format!("{path}.new"));
-    temp_path.parent().map(create_private_directory).transpose()?;
-    let file = File::options().create(true).truncate(true).write(true).mode(0o600).open(&temp_path);
-    file.and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()))
-        .and_then(|()| fs::rename(&temp_path, path))
-        .and_then(|()| File::open(temp_path.with_file_name("."))?.sync_all())
-        .with_context(|| format!("cannot write {path}"))
+    Path::new(path).parent().map(create_private_directory).transpose()?;
+    durable::replace(Path::new(path), text).with_context(|| format!("cannot write {path}"))
 }

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use api_storage::encryption::EncryptionConfiguration;
 use api_storage::storage::Storage;
 use apiserver::past::{ForkReport, copy_cluster, isolate_fork};
-use apiserver::serve::{self, private_file};
+use apiserver::serve;
 use archive::{Archive, Journal, JournalQuery, Timeline};
 use clap::Args;
 use components::backup::point::{PointFlags, open_archive};
@@ -107,7 +107,7 @@ impl ForkFlags {
             None => found.as_deref().map(EncryptionConfiguration::parse).transpose()?,
         };
         *self.source.lock().expect("no thread panics with the lock") = Some((journal, encryption));
-        Ok(private_file::create(&data_dir.join(MARKER_FILE), "")?)
+        Ok(durable::create(&data_dir.join(MARKER_FILE), "")?)
     }
 
     /// Copies the objects at the first start, and isolates the API server of a fork.
@@ -133,7 +133,7 @@ impl ForkFlags {
                     report.undecryptable
                 ));
             }
-            private_file::replace(&data_dir.join(MARKER_FILE), &serde_json::to_string(&report)?)?;
+            durable::replace(&data_dir.join(MARKER_FILE), &serde_json::to_string(&report)?)?;
             self.report.get_or_init(|| report);
         }
         if let Some(report) = self.report.get() {

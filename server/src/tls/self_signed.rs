@@ -4,13 +4,9 @@
 //! restart. *Source*: etcd `SelfCert`, for the folder, the file names, the subject's organization
 //! and the hosts.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::Path;
-use std::time::Duration;
 
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
+use credentials::issuer::{IssuerError, KeyPair};
 
 use super::TlsError;
 use crate::clock::date;
@@ -28,12 +24,9 @@ pub(super) fn load_or_generate(
         let hosts = listeners.iter().map(|url| url.host.clone()).collect();
         let (cert_pem, key_pem) = generate(hosts, settings.self_signed_years)
             .map_err(|error| TlsError(format!("cannot generate a certificate: {error}")))?;
-        let written = DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(folder)
-            .and_then(|()| write(&key, &key_pem, 0o600))
-            .and_then(|()| write(&cert, &cert_pem, 0o644));
+        let written = durable::make_folder(folder)
+            .and_then(|()| durable::replace(&key, &key_pem))
+            .and_then(|()| durable::replace_with_mode(&cert, cert_pem.as_bytes(), 0o644));
         written.map_err(|error| TlsError(format!("cannot write {}: {error}", folder.display())))?;
         tracing::warn!(path = %cert.display(), "automatically generate certificates");
     }
@@ -46,32 +39,8 @@ pub(super) fn load_or_generate(
     })
 }
 
-fn generate(hosts: Vec<String>, years: u64) -> Result<(String, String), rcgen::Error> {
-    const DAY: Duration = Duration::from_secs(24 * 3600);
-    let mut params = CertificateParams::new(hosts)?;
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::OrganizationName, "etcd");
-    let now = date();
-    params.not_before = now.into();
-    let days = u32::try_from(years.saturating_mul(365)).unwrap_or(u32::MAX);
-    params.not_after = (now + DAY * days).into();
-    params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::CrlSign];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+fn generate(hosts: Vec<String>, years: u64) -> Result<(String, String), IssuerError> {
+    let days = u16::try_from(years.saturating_mul(365)).unwrap_or(u16::MAX);
     let key = KeyPair::generate()?;
-    let cert = params.self_signed(&key)?;
-    Ok((cert.pem(), key.serialize_pem()))
-}
-
-/// Writes a file atomically. *Durability*: on return. A crash never leaves a partial file under the
-/// final name.
-fn write(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
-    let staged = path.with_extension("new");
-    let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&staged)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    std::fs::rename(&staged, path)?;
-    File::open(path.with_file_name("."))?.sync_all()
+    Ok((key.self_sign_member(hosts, date(), days)?, key.to_pem()))
 }

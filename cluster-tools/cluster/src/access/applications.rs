@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use apiserver::serve::private_file;
 use clap::{ArgGroup, Args};
 use credentials::CertificateRequest;
 use system::help;
@@ -55,7 +54,7 @@ pub(crate) struct CredentialsCommand {
 }
 
 impl CredentialsCommand {
-    pub async fn run(self, local: &LocalServer) -> Result<()> {
+    pub(crate) async fn run(self, local: &LocalServer) -> Result<()> {
         let Self { name, prefix, read_only, .. } = &self;
         prefix
             .iter()
@@ -131,7 +130,7 @@ impl CredentialsCommand {
                 self.name
             );
         }
-        private_file::make_folder(&folder)
+        durable::make_folder(&folder)
             .with_context(|| format!("cannot create {}", folder.display()))?;
         write_if_changed(env, &format!("{mark}\n{}", format_store_variables(servers, ca, client)))?;
         Ok(paths)

@@ -1,8 +1,8 @@
 //! The records of issued certificates, and the users of applications in the store.
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::serve::pki::PemPair;
 use credentials::Certificate;
+use credentials::issuer::PemPair;
 use proto::authpb::{Permission, UserAddOptions, permission};
 use proto::etcdserverpb as pb;
 use proto::key_range::prefix_end;

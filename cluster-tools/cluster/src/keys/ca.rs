@@ -3,15 +3,12 @@
 //!
 //! Must not know: files, and the steps of a rotation.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::serve::pki::{self, PemPair};
-use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms, pem};
-use rcgen::{CertificateParams, DistinguishedName, DnType, DnValue, Issuer, KeyIdMethod, KeyPair};
+use credentials::issuer::{self, KeyPair, PemPair};
+use credentials::{Authority, Certificate, CertificateRequest, SigningKey, pem};
 use serde::{Deserialize, Serialize};
-use x509_parser::asn1_rs::Tag;
-use x509_parser::extensions::ParsedExtension;
 
 use crate::clock::{format_time, now_s};
 
@@ -61,18 +58,16 @@ impl Ca {
     pub(super) fn generate(name: CaName, predecessor: Option<&Ca>) -> Result<Self> {
         // Clients select a CA by its name, so a successor needs a name of its own.
         let name = format!("engram-{}-ca-{:08x}", name.as_str(), rand::random::<u32>());
-        let (mut params, key) = (pki::ca_params(name), KeyPair::generate()?);
-        let certificate = pem::encode("CERTIFICATE", params.self_signed(&key)?.der());
+        let key = KeyPair::generate()?;
+        let certificate = key.self_sign_ca(&name, SystemTime::now())?;
         let mut cross_certificates = Vec::new();
         if let Some(old) = predecessor {
-            let (issuer, has_key_id) = old.to_issuer()?;
-            params.use_authority_key_identifier_extension = has_key_id;
-            let signed = params.signed_by(&key, &issuer)?;
-            cross_certificates.push(pem::encode("CERTIFICATE", signed.der()));
+            let authority = Authority::from_pem(&old.certificate, &old.key)?;
+            cross_certificates.push(authority.cross_sign(&certificate)?);
             cross_certificates.extend(old.cross_certificates.iter().cloned());
             cross_certificates.truncate(CROSS_CERTIFICATES_MAX);
         }
-        Ok(Ca { certificate, key: key.serialize_pem(), cross_certificates })
+        Ok(Ca { certificate, key: key.to_pem(), cross_certificates })
     }
 
     /// Uses an existing CA. *Errors*: the texts are not a certificate and its key.
@@ -106,44 +101,10 @@ impl Ca {
             format_time(ca.validity.end),
             format_time(now_seconds),
         );
-        let key = pki::new_key()?;
-        let public = SigningKey::from_pem(&key)?.public().clone();
-        let usages = purposes.iter().chain(&["digital signature"]);
-        let terms = Terms {
-            usages: &usages.map(|usage| (*usage).to_owned()).collect::<Vec<_>>(),
-            now_seconds,
-            seconds: u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).into(),
-            serial: pki::serial_for(&public.to_der()),
-        };
-        let authority = Authority::from_pem(&self.certificate, &self.key)?;
-        Ok(PemPair { certificate: authority.sign(&request.with_key(&public), &terms)?, key })
-    }
-
-    /// Returns this CA as the issuer of another CA, and whether it has a key identifier. Clients
-    /// compare names byte by byte, so the name keeps its string types.
-    fn to_issuer(&self) -> Result<(Issuer<'static, KeyPair>, bool)> {
-        let all = pem::certificates(self.certificate.as_bytes())?;
-        let der = all.first().context("a CA has no certificate")?;
-        let (_, parsed) = x509_parser::parse_x509_certificate(der)?;
-        let mut params = CertificateParams::default();
-        params.distinguished_name = DistinguishedName::new();
-        for attribute in parsed.subject().iter_attributes() {
-            let oid: Vec<u64> = attribute.attr_type().iter().into_iter().flatten().collect();
-            let text = attribute.as_str()?;
-            let value = match attribute.attr_value().tag() {
-                Tag::PrintableString => DnValue::PrintableString(text.try_into()?),
-                Tag::Ia5String => DnValue::Ia5String(text.try_into()?),
-                _ => DnValue::Utf8String(text.to_owned()),
-            };
-            params.distinguished_name.push(DnType::from_oid(&oid), value);
-        }
-        let key_id = parsed.iter_extensions().find_map(|it| match it.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
-            _ => None,
-        });
-        let has_key_id = key_id.is_some();
-        params.key_identifier_method = KeyIdMethod::PreSpecified(key_id.unwrap_or_default());
-        let key = KeyPair::try_from(&pem::private_key(self.key.as_bytes())?)?;
-        Ok((Issuer::new(params, key), has_key_id))
+        let (ca, key) = (Authority::from_pem(&self.certificate, &self.key)?, issuer::new_key()?);
+        let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).into();
+        let parsed = SigningKey::from_pem(&key)?;
+        let certificate = issuer::issue(&ca, request, &parsed, purposes, now_seconds, seconds)?;
+        Ok(PemPair { certificate, key })
     }
 }

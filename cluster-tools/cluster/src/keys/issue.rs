@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use apiserver::serve::kubeconfig::Kubeconfig;
-use apiserver::serve::pki::{self, PemPair};
-use apiserver::serve::private_file;
+use credentials::issuer::{PemPair, is_pair};
 use credentials::names::AlternativeName;
 use credentials::{Certificate, CertificateRequest};
 
@@ -58,7 +57,7 @@ pub(crate) fn write_pki(folder: &Path, names: &ServerNames) -> Result<Range<i64>
     let paths = PkiPaths::new(folder);
     let pki = paths.pki_folder();
     // Order: the keyring is read under the lock, so that the last writer uses the newest keyring.
-    let _lock = private_file::make_folder(&pki)
+    let _lock = durable::make_folder(&pki)
         .and_then(|()| std::fs::File::open(&pki))
         .and_then(|file| file.lock().map(|()| file))
         .with_context(|| format!("cannot open {}", pki.display()))?;
@@ -183,7 +182,7 @@ impl PkiWriter<'_> {
                 && leaf.subject.common_name() == request.common_name
                 && leaf.names == request.names
                 && leaf.is_signed_by(&issuer)
-                && pki::is_pair(&leaf, &text)
+                && is_pair(&leaf, &text)
         });
         if !is_current {
             let PemPair { mut certificate, key } = ca.issue(request.clone(), purposes, lifetime)?;
@@ -214,5 +213,5 @@ pub(crate) fn write_if_changed(path: &Path, text: &str) -> Result<()> {
     if std::fs::read(path).is_ok_and(|old| old == text.as_bytes()) {
         return Ok(());
     }
-    private_file::replace(path, text).with_context(|| format!("cannot write {}", path.display()))
+    durable::replace(path, text).with_context(|| format!("cannot write {}", path.display()))
 }

@@ -10,10 +10,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use api_storage::encryption::EncryptionConfiguration;
-use apiserver::serve::{pki, private_file};
+use apiserver::serve::pki;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use credentials::digest::sha256_hex;
+use credentials::issuer::new_key;
 use credentials::{Authority, SigningKey, pem};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -70,7 +71,7 @@ impl Keyring {
             front_proxy_ca: ca(CaName::FrontProxy)?,
             store_ca: ca(CaName::Store)?,
             peer_ca: ca(CaName::Peer)?,
-            service_account: KeyVersions::new(pki::new_key()?),
+            service_account: KeyVersions::new(new_key()?),
             encryption: KeyVersions::new(EncryptionKey::generate()),
             retired_encryption: Vec::new(),
             inherited_encryption: None,
@@ -111,7 +112,7 @@ impl Keyring {
     }
 
     /// Returns the path of the keyring in a server's folder.
-    pub fn path(folder: &Path) -> PathBuf {
+    pub(crate) fn path(folder: &Path) -> PathBuf {
         folder.join("keyring.json")
     }
 
@@ -142,7 +143,7 @@ impl Keyring {
 
     pub(crate) fn write(&self, path: &Path) -> Result<()> {
         self.validate()?;
-        private_file::replace(path, &format!("{:#}\n", json!(self)))
+        durable::replace(path, &format!("{:#}\n", json!(self)))
             .with_context(|| format!("cannot write {}", path.display()))
     }
 

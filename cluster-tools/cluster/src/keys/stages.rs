@@ -4,8 +4,8 @@
 //! Must not know: when a change is safe. `rotate` decides that.
 
 use anyhow::Result;
-use apiserver::serve::pki;
 use clap::ValueEnum;
+use credentials::issuer::new_key;
 use serde::{Deserialize, Serialize};
 
 use super::ca::{Ca, CaName};
@@ -64,7 +64,7 @@ impl Keyring {
                 }
             }
             RotationTarget::ServiceAccountKey => {
-                next.service_account.advance(|_| Ok(pki::new_key()?))?;
+                next.service_account.advance(|_| Ok(new_key()?))?;
             }
             RotationTarget::EncryptionKey => {
                 let retired = next.encryption.advance(|_| Ok(EncryptionKey::generate()))?;

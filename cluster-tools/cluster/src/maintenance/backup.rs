@@ -43,7 +43,7 @@ const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Args)]
-pub struct BackupCommand {
+pub(crate) struct BackupCommand {
     /// The file to write; an earlier backup with this name is replaced
     file: PathBuf,
 }
@@ -84,7 +84,7 @@ impl BackupCommand {
         let part = PathBuf::from(format!("{name}.engram-part"));
         let mut file = create_part(&part).with_context(|| format!("cannot write {name}"))?;
         let written = write(local, &store, &mut file).await;
-        let saved = written.and_then(|()| Ok(cluster_tools::durable::rename(&part, path)?));
+        let saved = written.and_then(|()| Ok(durable::rename(&part, path)?));
         saved
             .inspect_err(|_| drop(fs::remove_file(&part)))
             .with_context(|| format!("cannot write {name}"))?;

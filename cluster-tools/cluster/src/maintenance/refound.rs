@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::serve::private_file;
 use cluster_tools::util::{Refounding, reject_unfinished_restore};
 use components::backup::point::raise_revision;
 use member::wiring::STATE_OPENERS;
@@ -189,7 +188,7 @@ fn copy_tree(from: &Path, to: &Path) -> std::io::Result<()> {
     if !from.is_dir() {
         return fs::copy(from, to).map(drop);
     }
-    private_file::make_folder(to)?;
+    durable::make_folder(to)?;
     fs::read_dir(from)?
         .try_for_each(|entry| entry.and_then(|it| copy_tree(&it.path(), &to.join(it.file_name()))))
 }

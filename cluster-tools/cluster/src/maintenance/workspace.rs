@@ -18,7 +18,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::serve::private_file;
 use member::repair::CONTACTS_FILE;
 use system::help;
 
@@ -47,7 +46,7 @@ impl Workspace {
     pub(super) fn open(folder: &ServerFolder) -> Result<Self> {
         let folder_lock = (!is_locked(&folder.0)).then(|| lock_folder(folder)).transpose()?;
         let path = folder.0.join(WORKSPACE);
-        let lock = private_file::make_folder(&path).and_then(|()| File::open(&path));
+        let lock = durable::make_folder(&path).and_then(|()| File::open(&path));
         let lock = lock.with_context(|| format!("cannot open {}", path.display()))?;
         ensure!(lock.try_lock().is_ok(), "another command is changing {folder}");
         ignore_missing(fs::remove_dir_all(path.join("staging")))?;
@@ -62,7 +61,7 @@ impl Workspace {
     /// Writes the settings and the keys of the new server, and checks that its parts accept them.
     pub(super) fn stage(&self, state: ServerState, keyring: &Keyring) -> Result<LocalServer> {
         let mut staged = LocalServer { folder: ServerFolder(self.path.join("staging")), state };
-        private_file::make_folder(&staged.folder.0)?;
+        durable::make_folder(&staged.folder.0)?;
         keyring.save(&staged.folder.0)?;
         ServerParts::read(&mut staged)?;
         staged.save().map(|()| staged)
@@ -128,7 +127,7 @@ pub(super) fn is_pause_requested(folder: &ServerFolder) -> bool {
 pub(crate) fn set_aside(folder: &ServerFolder) -> Result<()> {
     let workspace = folder.0.join(WORKSPACE);
     let outgoing = workspace.join("outgoing");
-    private_file::make_folder(&outgoing)?;
+    durable::make_folder(&outgoing)?;
     File::open(&workspace)?.sync_all()?;
     for name in STATE_FILES.into_iter().chain(DERIVED_FILES) {
         move_durably(&folder.0.join(name), &outgoing.join(name))?;

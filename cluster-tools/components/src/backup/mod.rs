@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, ensure};
-use apiserver::serve::private_file;
 use archive::{Archive, PrivateKeys, RestorableRange, format_time};
 use clap::Parser;
 use system::help;
@@ -53,7 +52,7 @@ pub fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 fn generate_key(file: &Path) -> Result<()> {
     let (key, name) = (PrivateKeys::generate(), file.display());
     ensure!(file.symlink_metadata().is_err(), "{name} exists: it may be the key of an archive");
-    private_file::create(&std::path::absolute(file)?, &key.to_file())
+    durable::create(&std::path::absolute(file)?, &key.to_file())
         .with_context(|| format!("cannot write {name}"))?;
     help::print_stdout(&format!("{}\n", key.public()));
     Ok(())

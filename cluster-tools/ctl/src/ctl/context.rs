@@ -7,8 +7,6 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
@@ -97,21 +95,10 @@ impl Contexts {
 
     fn save(&self, path: &Path) -> Result<(), ToolError> {
         if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+            durable::make_folder(folder)?;
         }
         let text = serde_json::to_string_pretty(self).map_err(std::io::Error::other)?;
-        // Write a temporary file and rename it, so that a crash leaves the old file intact.
-        let temp_path = path.with_extension(format!("json.{}", std::process::id()));
-        let mut file = fs::OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temp_path)?;
-        file.write_all(format!("{text}\n").as_bytes())?;
-        file.sync_all()?;
-        crate::durable::rename(&temp_path, path)?;
-        Ok(())
+        Ok(durable::replace(path, &format!("{text}\n"))?)
     }
 
     fn get(&self, name: &str, path: &Path) -> Result<&CtlContext, ToolError> {

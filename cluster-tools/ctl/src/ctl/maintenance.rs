@@ -207,7 +207,7 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
             return Err(error);
         }
     };
-    crate::durable::rename(&temp_path, &file)?;
+    durable::rename(&temp_path, &file)?;
     let path = file.display().to_string();
     match global.output.format {
         Format::Table => show::line(format!("Snapshot saved at {path}, {}", bytes(size))),

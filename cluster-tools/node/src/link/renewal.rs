@@ -14,8 +14,8 @@ use controllers::joining::{
     JoinError, bundle_digest,
 };
 use credentials::Certificate;
+use credentials::issuer::KeyPair;
 use jiff::Timestamp;
-use rcgen::KeyPair;
 use rustix::process::Signal;
 use system::help;
 use tokio::time::{sleep, timeout};

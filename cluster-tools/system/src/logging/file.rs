@@ -132,7 +132,7 @@ fn compress(path: &Path) -> io::Result<()> {
     io::copy(&mut File::open(path)?, &mut packed)?;
     // Order: the compressed copy is synced to disk before the original is removed.
     packed.finish()?.sync_all()?;
-    fs::rename(part, whole)?;
+    durable::rename(&part, &whole)?;
     fs::remove_file(path)
 }
 

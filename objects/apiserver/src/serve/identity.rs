@@ -18,8 +18,8 @@ use rustls::sign::CertifiedKey;
 use super::front_proxy::{self, FrontProxyOptions};
 use super::issuance::{FolderContent, Issuance};
 use super::options::Options;
+use super::pki;
 use super::server::ServeError;
-use super::{pki, private_file};
 use crate::aggregation::Aggregator;
 use crate::rest::CertificateExpiries;
 
@@ -43,7 +43,7 @@ impl ServerIdentity {
         let provided = flags.map(follow_pair).transpose()?;
         if provided.is_none() {
             // A failure is reported when the first file is written.
-            drop(private_file::make_folder(cert_dir));
+            drop(durable::make_folder(cert_dir));
         }
         // Lock the folder, because servers that share it may start together. Errors are ignored,
         // since not every file system supports locks.

@@ -8,12 +8,12 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use credentials::issuer::PemPair;
 use credentials::reload::PairFiles;
 use schema::decode::{self, Limits};
 use serde_json::{Value, json};
 
-use super::pki::{self, PemPair, PkiError};
-use super::private_file;
+use super::pki::{self, PkiError};
 
 /// The name of the cluster and of the context.
 const NAME: &str = "engram";
@@ -73,16 +73,16 @@ impl Kubeconfig {
 
     /// Creates or updates the kubeconfig file, readable only by its owner.
     pub fn write(&self, path: &Path) -> io::Result<()> {
-        let Some(text) = private_file::read_if_present(path)? else {
+        let Some(text) = durable::read_if_present(path)? else {
             let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-            parent.map_or(Ok(()), private_file::make_folder)?;
-            return private_file::create(path, &self.text());
+            parent.map_or(Ok(()), durable::make_folder)?;
+            return durable::create(path, &self.text());
         };
         // `kubectl config` rewrites the file as YAML.
         let old = decode::yaml(text.as_bytes(), Limits::default()).ok().map(|it| it.value);
         match old.clone().and_then(|old| self.merge_into(old)) {
             new @ Some(_) if new == old => Ok(()),
-            Some(new) if !path.is_symlink() => private_file::replace(path, &Self(new).text()),
+            Some(new) if !path.is_symlink() => durable::replace(path, &Self(new).text()),
             _ => {
                 let path = path.display().to_string();
                 tracing::warn!(

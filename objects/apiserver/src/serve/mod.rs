@@ -24,7 +24,6 @@ mod listener;
 mod local_store;
 mod options;
 pub mod pki;
-pub mod private_file;
 mod readiness;
 mod server;
 mod shutdown;

@@ -14,35 +14,23 @@
 use std::cell::Cell;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use api_base::access::user::User;
 use credentials::authority::AuthorityError;
+use credentials::issuer::{self, IssuerError, KeyPair, PemPair, is_pair, new_key, serial_for};
 use credentials::names::AlternativeName;
 use credentials::pem::{self, PemError};
 use credentials::reload::{FileError, FileReader, PairFiles};
-use credentials::{Authority, Certificate, CertificateRequest, SigningKey, Terms};
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, KeyUsagePurpose};
+use credentials::{Authority, Certificate, CertificateRequest, SigningKey};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use sha2::{Digest as _, Sha256};
-
-use super::private_file;
 
 const DAY_SECONDS: i64 = 24 * 3600;
-const CA_SECONDS: i64 = 3652 * DAY_SECONDS;
 const LEAF_SECONDS: i64 = 365 * DAY_SECONDS;
 /// The maximum number of names that a new serving certificate inherits from the old certificate.
 const KEPT_NAMES_MAX: usize = 100;
 /// How long before a certificate expires a warning is logged when the folder is opened.
 const WARN_BEFORE_SECONDS: i64 = 30 * DAY_SECONDS;
-
-/// A certificate chain and its key, as PEM.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PemPair {
-    /// The certificate chain, as PEM.
-    pub certificate: String,
-    /// The private key.
-    pub key: String,
-}
 
 /// An error in loading or issuing the certificates of the folder.
 #[derive(Debug, thiserror::Error)]
@@ -74,7 +62,7 @@ pub enum PkiError {
     Issue(String, String, AuthorityError),
     /// A key or a CA could not be generated.
     #[error("cannot make a certificate: {0}")]
-    Make(#[from] rcgen::Error),
+    Make(#[from] IssuerError),
 }
 
 /// A CA in the certificate folder.
@@ -93,17 +81,17 @@ pub(super) struct Pki {
 impl Pki {
     /// Opens the CA whose files have this name. Creates the folder and the CA if they are missing.
     pub(super) fn open(folder: &Path, name: &'static str) -> Result<Self, PkiError> {
-        private_file::make_folder(folder).map_err(at(folder))?;
+        durable::make_folder(folder).map_err(at(folder))?;
         let (path, key_path) = pair_paths(folder, name);
         let text = read_or_create(&path, || {
-            let key = read_or_create(&key_path, || Ok(KeyPair::generate()?.serialize_pem()))?;
+            let key = read_or_create(&key_path, || Ok(KeyPair::generate()?.to_pem()))?;
             self_signed_ca(name, &key, &key_path)
         })?;
         let ca_certificate = plain_certificates(&text, &show(&path))?;
         let ca = Certificate::from_pem(&ca_certificate)
             .ok_or_else(|| PkiError::Content { path: show(&path), what: "valid certificate" })?;
         warn_of_expiry(&ca, &path);
-        let ca_key = private_file::read_if_present(&key_path).map_err(at(&key_path))?;
+        let ca_key = durable::read_if_present(&key_path).map_err(at(&key_path))?;
         Ok(Pki {
             folder: folder.to_owned(),
             name,
@@ -171,8 +159,8 @@ impl Pki {
         usage: &str,
     ) -> Result<PemPair, PkiError> {
         let (path, key_path) = pair_paths(&self.folder, file);
-        let old = private_file::read_if_present(&path).map_err(at(&path))?;
-        let old_key = private_file::read_if_present(&key_path).map_err(at(&key_path))?;
+        let old = durable::read_if_present(&path).map_err(at(&path))?;
+        let old_key = durable::read_if_present(&key_path).map_err(at(&key_path))?;
         let old_leaf = old.as_deref().and_then(Certificate::from_pem);
         let pair = old.zip(old_key.clone()).map(|(certificate, key)| PemPair { certificate, key });
         let Some((leaf, pair)) =
@@ -219,7 +207,7 @@ impl Pki {
         let certificate = self.issue(file, request, usage, &key)?;
         // Order: the key is written first. The next start issues a certificate for a key that has
         // none.
-        private_file::replace_pair((&path, &certificate), (&key_path, &key)).map_err(at(&path))?;
+        durable::replace_pair((&path, &certificate), (&key_path, &key)).map_err(at(&path))?;
         tracing::info!(path = show(&path), "renewed a certificate");
         Ok(PemPair { certificate, key })
     }
@@ -237,11 +225,11 @@ impl Pki {
         let key = old_key.clone().map_or_else(new_key, Ok)?;
         let certificate = self.issue(file, request, usage, &key)?;
         if old_key.is_none() {
-            private_file::create(&key_path, &key).map_err(at(&key_path))?;
+            durable::create(&key_path, &key).map_err(at(&key_path))?;
         }
-        let old = private_file::read_if_present(&path).map_err(at(&path))?;
+        let old = durable::read_if_present(&path).map_err(at(&path))?;
         let is_own = old.is_some_and(|old| is_issued_by_engram(&old));
-        let write = if is_own { private_file::replace } else { private_file::create };
+        let write = if is_own { durable::replace } else { durable::create };
         write(&path, &certificate).map_err(at(&path))?;
         Ok(PemPair { certificate, key })
     }
@@ -268,20 +256,14 @@ impl Pki {
         private_key(key, &show(&key_path))?;
         let key = SigningKey::from_pem(key)
             .map_err(|_| PkiError::Content { path: show(&key_path), what: "RSA or ECDSA key" })?;
-        let usages = ["digital signature", "key encipherment", usage].map(str::to_owned);
-        let terms = Terms {
-            usages: &usages,
-            // Backdate the certificate by a day to tolerate clock skew.
-            now_seconds: now() - DAY_SECONDS,
-            seconds: LEAF_SECONDS,
-            serial: serial_for(&key.public().to_der()),
-        };
+        // Backdate the certificate by a day to tolerate clock skew.
+        let (usages, start) = (["key encipherment", usage], now() - DAY_SECONDS);
         let authority = match self.ca.validity.end > now() {
             true => Authority::from_pem(&self.ca_certificate, ca_key),
             false => Err(AuthorityError::Expired),
         };
         authority
-            .and_then(|authority| authority.sign(&request.with_key(key.public()), &terms))
+            .and_then(|ca| issuer::issue(&ca, request, &key, &usages, start, LEAF_SECONDS))
             .map_err(|error| PkiError::Issue(show(&path), show(&ca_path), error))
     }
 }
@@ -291,13 +273,13 @@ impl Pki {
 /// *Errors*: the key is missing.
 pub(super) fn foreign_pair(folder: &Path, file: &str) -> Result<Option<PemPair>, PkiError> {
     let (path, key_path) = pair_paths(folder, file);
-    let certificate = private_file::read_if_present(&path).map_err(at(&path))?;
+    let certificate = durable::read_if_present(&path).map_err(at(&path))?;
     let is_linked = path.is_symlink() || key_path.is_symlink();
     let Some(certificate) = certificate.filter(|it| is_linked || !is_issued_by_engram(it)) else {
         return Ok(None);
     };
     Certificate::from_pem(&certificate).inspect(|leaf| warn_of_expiry(leaf, &path));
-    let key = match private_file::read_if_present(&key_path).map_err(at(&key_path))? {
+    let key = match durable::read_if_present(&key_path).map_err(at(&key_path))? {
         Some(key) => key,
         None if pem::private_key(certificate.as_bytes()).is_ok() => certificate.clone(),
         None => return Err(PkiError::Missing(show(&key_path), format!("replacing {file}.crt"))),
@@ -340,15 +322,6 @@ pub(super) fn is_issued_by_engram(file: &str) -> bool {
             && is_midnight(leaf.validity.end - 1))
 }
 
-/// Derives the serial number from the key. This marks the certificates that Engram may renew,
-/// whichever CA signed them. It is not a secret and grants nothing.
-pub fn serial_for(key: &[u8]) -> [u8; 16] {
-    let digest = Sha256::new_with_prefix("engram cert-dir").chain_update(key).finalize();
-    let mut serial = [1; 16];
-    serial[1..].copy_from_slice(&digest[..15]);
-    serial
-}
-
 /// Returns the file of the key that signs service account tokens.
 pub fn token_key_file(folder: &Path) -> PathBuf {
     folder.join("sa.key")
@@ -357,8 +330,8 @@ pub fn token_key_file(folder: &Path) -> PathBuf {
 /// Creates the key that signs service account tokens. It is created once, because tokens outlive
 /// the server that signed them.
 pub(super) fn create_token_key(folder: &Path) -> Result<(), PkiError> {
-    private_file::make_folder(folder).map_err(at(folder))?;
-    read_or_create(&token_key_file(folder), || Ok(KeyPair::generate()?.serialize_pem())).map(drop)
+    durable::make_folder(folder).map_err(at(folder))?;
+    read_or_create(&token_key_file(folder), || Ok(KeyPair::generate()?.to_pem())).map(drop)
 }
 
 /// Reads a chain from PEM. *Errors*: the text is damaged, or has no certificate.
@@ -392,26 +365,15 @@ fn read_or_create(
     path: &Path,
     generate: impl FnOnce() -> Result<String, PkiError>,
 ) -> Result<String, PkiError> {
-    if let Some(text) = private_file::read_if_present(path).map_err(at(path))? {
+    if let Some(text) = durable::read_if_present(path).map_err(at(path))? {
         return Ok(text);
     }
     let text = generate()?;
-    match private_file::create(path, &text) {
+    match durable::create(path, &text) {
         // Another server that shares the folder created the file first.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => read(path),
         created => created.map(|()| text).map_err(at(path)),
     }
-}
-
-/// Generates an ECDSA key on the curve P-256, as PEM.
-pub fn new_key() -> Result<String, PkiError> {
-    let pkcs8 = KeyPair::generate()?.serialize_der();
-    Ok(pem::encode_private_key(&PrivateKeyDer::Pkcs8(pkcs8.into())))
-}
-
-/// Returns whether PEM text holds the private key of a certificate.
-pub fn is_pair(certificate: &Certificate, key: &str) -> bool {
-    SigningKey::from_pem(key).is_ok_and(|key| key.public().matches(certificate))
 }
 
 fn ca_name(file: &str) -> String {
@@ -419,30 +381,12 @@ fn ca_name(file: &str) -> String {
 }
 
 fn self_signed_ca(file: &str, key: &str, key_path: &Path) -> Result<String, PkiError> {
-    let key = KeyPair::try_from(&private_key(key, &show(key_path))?).map_err(|_| {
+    private_key(key, &show(key_path))?;
+    let key = KeyPair::from_pem(key).ok_or_else(|| {
         let path = show(&key_path.with_extension("crt"));
         PkiError::Missing(path, format!("replacing {file}.key"))
     })?;
-    Ok(pem::encode("CERTIFICATE", ca_params(ca_name(file)).self_signed(&key)?.der()))
-}
-
-/// Returns the content of the certificate of a new CA, which is valid for ten years.
-pub fn ca_params(common_name: String) -> CertificateParams {
-    let mut params = CertificateParams::default();
-    params.distinguished_name = rcgen::DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, common_name);
-    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    params.key_usages = vec![
-        KeyUsagePurpose::DigitalSignature,
-        KeyUsagePurpose::KeyCertSign,
-        KeyUsagePurpose::CrlSign,
-    ];
-    let time = |seconds: i64| {
-        let since_epoch = std::time::Duration::from_secs(seconds.try_into().unwrap_or(0));
-        (std::time::UNIX_EPOCH + since_epoch).into()
-    };
-    (params.not_before, params.not_after) = (time(now() - DAY_SECONDS), time(now() + CA_SECONDS));
-    params
+    Ok(key.self_sign_ca(&ca_name(file), SystemTime::now())?)
 }
 
 fn warn_of_expiry(certificate: &Certificate, path: &Path) {

@@ -1,5 +1,7 @@
 //! Tests when the certificates of a folder are kept, renewed and recovered.
 
+use credentials::Terms;
+
 use super::*;
 
 #[test]
