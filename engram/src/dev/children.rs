@@ -18,8 +18,7 @@ use system::help;
 use system::logging;
 use system::signals::ShutdownSignals;
 use system::{file_limit, notify};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStdin, Command};
 
 use super::kubernetes::Kubernetes;
@@ -141,7 +140,8 @@ fn spawn(node: &Node, has_reserved_ports: bool) -> Result<Child> {
 async fn wait_until_healthy(running: &mut [RunningMember]) -> Result<()> {
     let deadline = Instant::now() + STARTUP_TIMEOUT;
     for member in running {
-        while !is_healthy(member.node.client_port).await {
+        let endpoint = format!("127.0.0.1:{}", member.node.client_port);
+        while !cluster_tools::is_healthy(&endpoint, STARTUP_TIMEOUT).await {
             if let Some(status) = member.child.try_wait()? {
                 let output = read_stderr(member).await;
                 bail!("member {} exited ({status}): {output}", member.node.name);
@@ -158,18 +158,6 @@ async fn wait_until_healthy(running: &mut [RunningMember]) -> Result<()> {
         }
     }
     Ok(())
-}
-
-async fn is_healthy(port: u16) -> bool {
-    let check = async {
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-        let request = b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
-        stream.write_all(request).await?;
-        let mut response = Vec::new();
-        stream.read_to_end(&mut response).await?;
-        std::io::Result::Ok(response.starts_with(b"HTTP/1.1 200"))
-    };
-    check.await.unwrap_or(false)
 }
 
 async fn read_stderr(member: &mut RunningMember) -> String {

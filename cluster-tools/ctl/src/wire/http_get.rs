@@ -1,4 +1,4 @@
-//! A minimal HTTP/1.0 GET client, sufficient for `/metrics`, `/health` and `/version`.
+//! Fetches a member's HTTP pages, such as `/metrics` and `/health`.
 //!
 //! Invariants: at most [`BODY_BYTES_MAX`] of the response are read; the whole exchange ends by the
 //! deadline.
@@ -8,13 +8,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use bytes::Bytes;
+use http::header::{CONNECTION, DATE, HOST};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, Empty, Limited};
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tower::BoxError;
 
 use super::{Address, DialOptions, open, root_cause};
 use crate::ToolError;
 
 /// The maximum size of a response, which exceeds the size of any member's metrics.
-const BODY_BYTES_MAX: u64 = 32 << 20;
+const BODY_BYTES_MAX: usize = 32 << 20;
 
 /// A successful HTTP response, with status 200.
 #[derive(Debug)]
@@ -39,46 +45,67 @@ pub(crate) async fn get(
     let response = tokio::time::timeout(deadline, request)
         .await
         .map_err(|_| failed(format!("GET {path} timed out")))?
-        .map_err(|error| failed(root_cause(&error)))?;
-    let text = String::from_utf8_lossy(&response);
-    let (head, body) = text.split_once("\r\n\r\n").unwrap_or((&text, ""));
-    let status = head.lines().next().unwrap_or_default();
-    if status.split(' ').nth(1) != Some("200") {
-        return Err(failed(format!("GET {path}: {status}")));
+        .map_err(|error| failed(root_cause(&*error)))?;
+    if response.status() != StatusCode::OK {
+        return Err(failed(format!("GET {path}: {:?} {}", response.version(), response.status())));
     }
-    let date = head.lines().find_map(|line| {
-        let (name, value) = line.split_once(':')?;
-        name.eq_ignore_ascii_case("date").then(|| value.trim().to_owned())
-    });
-    Ok(FetchedPage { date, body: body.to_owned() })
+    let date = response.headers().get(DATE).and_then(|it| it.to_str().ok()).map(str::to_owned);
+    Ok(FetchedPage { date, body: String::from_utf8_lossy(response.body()).into_owned() })
+}
+
+/// Returns whether an endpoint without TLS reports by the deadline that it is healthy.
+pub async fn is_healthy(endpoint: &str, deadline: Duration) -> bool {
+    get(&DialOptions::default(), endpoint, "/health", deadline).await.is_ok()
 }
 
 async fn send_get(
     dialing: &DialOptions,
     address: &Address,
     path: &str,
-) -> std::io::Result<Vec<u8>> {
+) -> Result<Response<Bytes>, BoxError> {
     let tls = if address.tls() {
-        let config = dialing.tls_config().map_err(std::io::Error::other)?;
+        let config = dialing.tls_config()?;
         let mut plain_http = (*config).clone();
         plain_http.alpn_protocols = vec![b"http/1.1".to_vec()];
         Some(Arc::new(plain_http))
     } else {
         None
     };
-    let mut stream = open(address, tls).await?;
-    // With HTTP/1.0 the response is not chunked, and the server closes the connection after it.
-    let request = format!(
-        "GET {path} HTTP/1.0\r\nHost: {}\r\nConnection: close\r\n\r\n",
-        address.authority()
-    );
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let mut response = Vec::new();
-    match stream.take(BODY_BYTES_MAX).read_to_end(&mut response).await {
-        Ok(_) => Ok(response),
-        // A TLS peer that closes without `close_notify` has still sent the whole response.
-        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => Ok(response),
-        Err(error) => Err(error),
+    let request = Request::get(path).header(HOST, address.authority()).header(CONNECTION, "close");
+    let request = request.body(Empty::<Bytes>::new())?;
+    let stream = TokioIo::new(open(address, tls).await?);
+    let (mut sender, connection) = http1::handshake(stream).await?;
+    // Dropping the set closes the connection, whose errors reach the request or the body.
+    let mut tasks = tokio::task::JoinSet::new();
+    tasks.spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, BODY_BYTES_MAX).collect().await?;
+    Ok(Response::from_parts(head, body.to_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_complete_response_with_status_200_is_a_page() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, dialing) = (listener.local_addr().unwrap().to_string(), DialOptions::default());
+        for (response, expected) in [
+            ("200 OK\r\n\r\nup", Some("up")),
+            ("200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nup\r\n0\r\n\r\n", Some("up")),
+            ("200 OK\r\nContent-Length: 3\r\n\r\nup", None),
+            ("404 Not Found\r\n\r\n", None),
+        ] {
+            let serve = async {
+                let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+                while !lines.next_line().await.unwrap().unwrap().is_empty() {}
+                lines.get_mut().write_all(format!("HTTP/1.1 {response}").as_bytes()).await.unwrap();
+            };
+            let (page, ()) = tokio::join!(get(&dialing, &url, "/", Duration::from_secs(60)), serve);
+            assert_eq!(page.ok().map(|it| it.body).as_deref(), expected, "{response}");
+        }
     }
 }

@@ -25,6 +25,7 @@ use crate::error::root_cause;
 
 pub(crate) use credentials::{Credentials, Login, is_stale_token};
 pub(crate) use http_get::get;
+pub use http_get::is_healthy;
 pub(crate) use sending::{Wire, is_broken};
 pub(crate) use stream::{Address, certificates, open};
 
