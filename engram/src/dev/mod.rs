@@ -57,7 +57,7 @@ fn check_and_run(options: &mut Options, find_encryption: fork::FindEncryption) -
     }
     options.nodes()[0].config()?;
     if options.is_private() {
-        OwnerFilter::new().check_folder(&options.data_dir)?;
+        OwnerFilter::for_this_user().check_folder(&options.data_dir)?;
     }
     options.containers.claim_host(&options.data_dir)?;
     let _lock = options.lock_data_dir()?;
