@@ -2,8 +2,8 @@
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
-.PHONY: help run run3 build harness check test long fix fetch package profile release-check release bench scale sim fuzz jepsen \
-	conformance clean verify peers peers-kubernetes
+.PHONY: help run run3 build measure store harness check test long fix fetch package profile release-check release bench scale sim \
+	fuzz jepsen conformance clean verify peers peers-kubernetes
 
 ready := build/ready.sh
 SEED ?=
@@ -16,10 +16,16 @@ WHAT ?=
 ROW ?=
 ARGS ?=
 
+# ENGRAM_BUILD selects a profile of Cargo.toml, as in `make run ENGRAM_BUILD=quick`.
+run run3: export ENGRAM_BUILD ?= dev
+store: export ENGRAM_BUILD ?= measure
+bench: export ENGRAM_BUILD ?= $(if $(ROW),measure,release)
+scale: export ENGRAM_BUILD ?= release
+
 help: ## list the targets
 	@grep -hE '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):[^#]*## /  make \1\t/' | expand -t 22
 
-run: build ## build the binary and start `engram dev`
+run: build ## build an unoptimised binary and start `engram dev`
 	@exec bin/engram dev $(ARGS)
 
 run3: build ## start `engram dev` with a store of three members
@@ -27,6 +33,12 @@ run3: build ## start `engram dev` with a store of three members
 
 build: ## build a lightly optimised bin/engram
 	@$(ready) build/binary.sh
+
+measure: ## build an optimised bin/engram for measurements, without a release's link-time optimisation
+	@$(ready) build/binary.sh measure
+
+store: ## build an optimised bin/store/engram without Kubernetes, and bin/engram-harness
+	@$(ready) build/binary.sh --store
 
 harness: ## build bin/engram-harness, which tests the guarantees of any etcd v3 cluster
 	@. build/env.sh && build/binary.sh --harness
@@ -64,13 +76,13 @@ release: ## record a PGO profile, build the packages with it, and test them
 	@$(MAKE) --no-print-directory package
 	@$(MAKE) --no-print-directory release-check PART=
 
-bench: ## benchmark the optimised binary against etcd and kube-apiserver; ROW="put 64" selects rows
+bench: ## benchmark the optimised binary against etcd and kube-apiserver; ROW="put 64" selects rows of the store
 	@build/fetch.sh etcd clients-go $(if $(ROW),,kubernetes)
-	@ENGRAM_BUILD=release $(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
+	@$(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
 
 scale: ## measure the optimised control plane with 5,000 nodes; WHAT=cluster|kubelets|churn, ARGS="--nodes=500"
 	@build/fetch.sh scale
-	@ENGRAM_BUILD=release $(ready) build/binary.sh
+	@$(ready) build/binary.sh
 	@. build/env.sh && "$$ENGRAM_CACHE/clients/go/scale" $(or $(WHAT),cluster) $(ARGS)
 
 sim: ## run the deterministic cluster simulation; SEED=n runs one seed

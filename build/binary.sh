@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
 # Builds the binary and leaves it in bin/, or in $ENGRAM_BIN_DIR. Called through build/ready.sh.
 #
-#   build/binary.sh [dev|quick|release] [--suites]   --suites adds the programs of the suites
-#   build/binary.sh --harness                        bin/engram-harness alone
+#   build/binary.sh [BUILD] [--suites]   --suites adds the programs of the suites
+#   build/binary.sh [BUILD] --store      bin/store/engram, which has no Kubernetes, and bin/engram-harness
+#   build/binary.sh --harness            bin/engram-harness alone
 #
-# Cargo.toml describes the three builds; the default is $ENGRAM_BUILD, or quick. The release build uses the profile that
-# build/profile.sh has left in the cache, if there is one (docs/adr/0018-profile-guided-release.md).
+# Cargo.toml describes the builds dev, quick, measure and release; the default is $ENGRAM_BUILD, or quick. The full release build
+# uses the profile that build/profile.sh has left in the cache, if there is one (docs/adr/0018-profile-guided-release.md).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/pgo/settings.sh
 profile=${ENGRAM_BUILD:-quick}
-case ${1:-} in dev | quick | release) profile=$1 && shift ;; esac
+case ${1:-} in dev | quick | measure | release) profile=$1 && shift ;; esac
 [ "$profile" != release ] || use_release_rocksdb
 
 bin=${ENGRAM_BIN_DIR:-bin}
@@ -32,9 +33,19 @@ if [ "${1:-}" = --harness ]; then
   exit
 fi
 
+if [ "${1:-}" = --store ]; then
+  cargo build "${build[@]}" --package engram --package engram-harness --no-default-features --bins
+  leave engram-harness
+  bin=$bin/store
+  leave engram
+  printf 'build: %s is the store alone, built with the Cargo profile %s\n' "$bin/engram" "$profile" >&2
+  exit
+fi
+
 if [ "$profile" = dev ]; then
+  [ "${1:-}" != --suites ] || build+=(--bin engram-harness --bin engram-kubernetes)
   # Naming one small test gives every crate the features that it has in `cargo test`, so both share their output.
-  cargo build "${build[@]}" --workspace --test wire --bin engram --bin engram-harness --bin engram-kubernetes
+  cargo build "${build[@]}" --workspace --test wire --bin engram
 elif [ "${1:-}" = --suites ]; then
   cargo build "${build[@]}" --package engram-harness --package engram-kubernetes-harness --bins
 fi
@@ -56,4 +67,5 @@ fi
 # The binary is built on its own, so that it does not get the features of the suites' programs.
 [ "$profile" = dev ] || cargo build "${build[@]}" --package engram --bin engram
 leave engram
+[ "$profile" != dev ] || printf 'build: %s is unoptimised; before a benchmark, run `make measure`\n' "$bin/engram" >&2
 [ "$profile" != release ] || printf 'build: %s is %s\n' "$bin/engram" "$description" >&2
