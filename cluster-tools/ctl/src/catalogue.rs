@@ -369,13 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_reference_page_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/errors.md");
-        let page = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(
-            page == errors_page(),
-            "write this into docs/reference/errors.md:\n{}",
-            errors_page()
-        );
+    fn generated_page_of_errors() {
+        rig::generated::check_page("docs/reference/errors.md", &errors_page());
     }
 }

@@ -14,7 +14,7 @@ const COMPARISON: &str = "\
 
 This page lists the differences that the test suites accept or mask. In patterns, `*` matches any
 text. The differences that users can notice are on [their own page](../compatibility/kubernetes.md).
-`engram-kubernetes page --comparisons` generates this page.
+`make fix` generates this page from `jepsen-like-tests/kubernetes/src/page.rs`.
 
 ## API requests
 
@@ -102,17 +102,12 @@ fn quote(words: &[&str]) -> String {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn compatibility_page_is_up_to_date() {
-        let page = include_str!("../../../docs/compatibility/kubernetes.md");
-        let again = "run `engram-kubernetes page > docs/compatibility/kubernetes.md`";
-        assert!(page == super::differences(), "the page is out of date: {again}");
+    fn generated_page_of_differences() {
+        rig::generated::check_page("docs/compatibility/kubernetes.md", &super::differences());
     }
 
     #[test]
-    fn the_page_of_comparisons_matches_the_tables() {
-        let page = include_str!("../../../docs/testing/kubernetes.md");
-        let again = "run `engram-kubernetes page --comparisons > docs/testing/kubernetes.md`";
-        let written = super::comparisons().expect("the files of this crate parse");
-        assert!(page == written, "the page is out of date: {again}");
+    fn generated_page_of_comparisons() {
+        rig::generated::check_page("docs/testing/kubernetes.md", &super::comparisons().unwrap());
     }
 }

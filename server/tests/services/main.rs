@@ -17,6 +17,7 @@ mod listeners;
 mod lock_faults;
 mod maintenance;
 mod members;
+mod pages;
 mod paused;
 mod slow_clients;
 mod snapshot;

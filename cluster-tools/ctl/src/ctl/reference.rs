@@ -62,8 +62,7 @@ Engram's followers do not call each other, so between them `links` tests only th
 ";
 
 /// Renders the reference page of `engram ctl`.
-#[must_use]
-pub fn page() -> String {
+fn page() -> String {
     let root = super::Ctl::command();
     let mut page = format!("{HEAD}| command | what it does |\n|---|---|\n");
     push_command_rows(&root, "", &mut page);
@@ -123,13 +122,7 @@ fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('|', "\\|")
 }
 
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn ctl_reference_page_is_up_to_date() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/ctl.md");
-        let page = std::fs::read_to_string(path).unwrap_or_default();
-        let fresh = super::page();
-        assert!(page == fresh, "write this into docs/reference/ctl.md:\n{fresh}");
-    }
+#[test]
+fn generated_page_of_ctl_commands() {
+    rig::generated::check_page("docs/reference/ctl.md", &page());
 }

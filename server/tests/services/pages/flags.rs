@@ -1,11 +1,6 @@
-//! Prints the page `docs/compatibility/flags.md`, for `cargo xtask generate`.
-#![expect(clippy::print_stdout, reason = "prints the generated page")]
+//! Generates the page `docs/compatibility/flags.md`.
 
 use engram_server::config::{FLAGS, Treatment};
-
-fn main() {
-    print!("{}", flags_page());
-}
 
 /// Returns the Markdown source of `docs/compatibility/flags.md`.
 fn flags_page() -> String {
@@ -17,7 +12,7 @@ fn flags_page() -> String {
          start. Every flag is also read from its variable, such as `ETCD_DATA_DIR` for\n\
          `--data-dir`, and the flag takes precedence.\n\
          \n\
-         `cargo xtask generate` writes this page from `server/src/config/flags.rs`.\n\n\
+         `make fix` generates this page from `server/src/config/flags.rs`.\n\n\
          | flag | default | state | note |\n\
          |---|---|---|---|\n",
     );
@@ -36,18 +31,7 @@ fn flags_page() -> String {
     page
 }
 
-#[cfg(test)]
-mod tests {
-    use super::flags_page;
-
-    #[test]
-    fn the_page_of_flags_is_generated_from_the_table() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/compatibility/flags.md");
-        let page = std::fs::read_to_string(path).unwrap_or_default();
-        assert!(
-            page == flags_page(),
-            "write this into docs/compatibility/flags.md:\n{}",
-            flags_page()
-        );
-    }
+#[test]
+fn generated_page_of_server_flags() {
+    rig::generated::check_page("docs/compatibility/flags.md", &flags_page());
 }

@@ -3,7 +3,7 @@
 
 use engram_server::{GATEWAY_PATHS, ProbeCheck};
 
-use crate::support::{Counts, SupportClaim, better, missing, noted, partly, same};
+use super::support::{Counts, SAME, SupportClaim, better, missing, noted, partly};
 
 /// An HTTP endpoint and its level of support.
 struct HttpPage {
@@ -23,40 +23,32 @@ const fn page(
     HttpPage { path, methods, on_metrics, support }
 }
 
-const GATEWAY: &str = "suite gateway";
-const PAGES: &str = "services/listeners::http_endpoints_respond_like_etcd";
-const VARIABLES: &str = "services/listeners::debug_vars_reports_the_command_line_and_raft_status";
-const STATE: &str = "services/listeners::state_endpoint_reports_applied_index_revision_and_digest";
-const SWITCHED: &str = "services/gateway::flags_enable_and_disable_the_gateway_and_pprof";
-
 #[rustfmt::skip]
 const ENDPOINTS: &[HttpPage] = &[
     page("/health", "GET", true,
-        noted("`?serializable=true`, `?exclude=NOSPACE`; 503 with a reason", &[GATEWAY, PAGES])),
-    page("/livez", "GET", true, noted("`?verbose`, `?exclude=`", &[GATEWAY, PAGES])),
-    page("/readyz", "GET", true, noted("`?verbose`, `?exclude=`", &[GATEWAY, PAGES])),
-    page("/metrics", "any", true, noted("text format 0.0.4", &["suite metrics", GATEWAY,
-        "services/listeners::metrics_have_etcds_names_from_the_first_scrape"])),
+        noted("`?serializable=true`, `?exclude=NOSPACE`; 503 with a reason")),
+    page("/livez", "GET", true, noted("`?verbose`, `?exclude=`")),
+    page("/readyz", "GET", true, noted("`?verbose`, `?exclude=`")),
+    page("/metrics", "any", true, noted("text format 0.0.4")),
     page("/version", "GET", false,
-        better("etcd's fields, and `engram` with Engram's version", &[GATEWAY, PAGES])),
+        better("etcd's fields, and `engram` with Engram's version")),
     page("/debug/vars", "any", false,
-        partly("command line and Raft's state; no Go memory statistics", &[VARIABLES])),
+        partly("command line and Raft's state; no Go memory statistics")),
     page("/debug/pprof/, /debug/pprof/cmdline", "any", false,
-        partly("with `--enable-pprof`; the index lists the available pages", &[GATEWAY, SWITCHED])),
+        partly("with `--enable-pprof`; the index lists the available pages")),
     page("/debug/pprof/{profile, symbol, trace, heap, goroutine, threadcreate, block, mutex, allocs}",
-        "any", false, missing("there is no Go runtime; returns 501", &[SWITCHED])),
+        "any", false, missing("there is no Go runtime; returns 501")),
     page("/debug/requests", "GET", false,
-        missing("with `--log-level=debug`, Go's traces of requests", &[])),
+        missing("with `--log-level=debug`, Go's traces of requests")),
     page("/v3/…", "POST", false,
-        noted("the JSON gateway, unless `--enable-grpc-gateway=false`", &[GATEWAY, SWITCHED])),
+        noted("the JSON gateway, unless `--enable-grpc-gateway=false`")),
     page("/v2/…", "any", false,
-        noted("404, as any other path; `OPTIONS` returns 200 on every path", &[GATEWAY, PAGES])),
+        noted("404, as any other path; `OPTIONS` returns 200 on every path")),
     page("/engram/state", "GET", false,
-        better("Engram only: applied index, revision and digest of the state", &[STATE, "suite rounds"])),
-    page("/console/", "GET", false, better("the web console; `/` redirects browsers to it",
-        &["binary/console::console_files_are_served_unchanged_with_a_strict_content_security_policy"])),
+        better("Engram only: applied index, revision and digest of the state")),
+    page("/console/", "GET", false, better("the web console; `/` redirects browsers to it")),
     page("/raft/…, /members, /leases…, /downgrade/enabled", "any", false,
-        missing("on peer ports: Engram members use their own protocol", &[])),
+        missing("on peer ports: Engram members use their own protocol")),
 ];
 
 /// Returns the sub-paths of `/livez` and `/readyz`, one per check.
@@ -71,19 +63,17 @@ fn checks() -> Vec<String> {
 pub(crate) fn counts() -> (Counts, Counts) {
     let (mut pages, mut paths) = (Counts::default(), Counts::default());
     ENDPOINTS.iter().for_each(|endpoint| pages.add(endpoint.support.state));
-    checks().iter().for_each(|_| pages.add(CHECKED.state));
-    GATEWAY_PATHS.iter().for_each(|_| paths.add(CHECKED.state));
+    checks().iter().for_each(|_| pages.add(SAME.state));
+    GATEWAY_PATHS.iter().for_each(|_| paths.add(SAME.state));
     (pages, paths)
 }
-
-const CHECKED: SupportClaim = same(&[GATEWAY]);
 
 /// Renders the HTTP section of `docs/compatibility/etcd.md`.
 pub(crate) fn tables() -> String {
     let mut page = String::from(
         "\n## HTTP pages\n\n\
          *metrics*: whether listeners of `--listen-metrics-urls` have the page too.\n\n\
-         | path | methods | metrics | state | note | shown by |\n|---|---|---|---|---|---|\n",
+         | path | methods | metrics | state | note |\n|---|---|---|---|---|\n",
     );
     for endpoint in ENDPOINTS {
         let everywhere = if endpoint.on_metrics { "yes" } else { "no" };
@@ -93,16 +83,14 @@ pub(crate) fn tables() -> String {
         page.push_str(&format!("| `{path}` | {methods} | {everywhere} | {cells}\n"));
     }
     for path in checks() {
-        page.push_str(&format!("| `{path}` | GET | yes | {}\n", CHECKED.cells()));
+        page.push_str(&format!("| `{path}` | GET | yes | {}\n", SAME.cells()));
     }
     page.push_str(
         "\n## JSON gateway\n\n\
          All by POST; `/v3beta/` is the same as `/v3/`. Calls go through the same services as\n\
          gRPC's, so fields are as above. Streams are lines of `{\"result\":…}`, the last one\n\
          `{\"error\":…}` when they fail; each path also takes a WebSocket, one message per line.\n\
-         The token is the header `Authorization`. All are the *same*, shown by `suite gateway`, \
-         which\n\
-         calls each path on both servers and sends random requests in all JSON notations.\n\n\
+         The token is the header `Authorization`. All are the *same*.\n\n\
          | path | RPC |\n|---|---|\n",
     );
     for path in GATEWAY_PATHS {

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
 
-use crate::fields;
-use crate::rpcs::{RPCS, RpcSupport};
-use crate::support::{Counts, SupportClaim, SupportLevel};
+use super::fields;
+use super::rpcs::{RPCS, RpcSupport};
+use super::support::{Counts, SAME, SupportClaim};
 
 /// Whether a message is part of a request or of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -114,7 +114,7 @@ pub(super) fn services() -> (String, [Counts; 2]) {
         }
         service = Some(method.service);
         part.push_str(&format!("\n## {}\n\n", method.service.name()));
-        part.push_str("| RPC | state | note | shown by |\n|---|---|---|---|\n");
+        part.push_str("| RPC | state | note |\n|---|---|---|\n");
         for method in RPCS.iter().filter(|one| one.service == method.service) {
             part.push_str(&format!("| {} | {}\n", method.name, method.support.cells()));
         }
@@ -136,24 +136,20 @@ fn table<'a>(
         let side = usize::from(entry.side == CallSide::Response);
         let mut name = entry.message.name();
         for (fields, standing) in rows(entry) {
-            let state = standing.map_or(entry.method.support.state, |standing| standing.state);
             // An RPC's improvements or absence are not repeated for each field.
-            let state = if standing.is_none() { SupportLevel::Same } else { state };
-            fields.iter().for_each(|_| counts[side].add(state));
+            let standing = standing.unwrap_or(&SAME);
+            fields.iter().for_each(|_| counts[side].add(standing.state));
             let fields: Vec<_> = fields.iter().map(|field| format!("`{field}`")).collect();
-            let cells = match standing {
-                Some(standing) => standing.cells(),
-                None => format!("same | | as {} |", entry.method.name),
-            };
+            let cells = standing.cells();
             text.push_str(&format!("| {name} | {} | {cells}\n", fields.join(", ")));
             name = "";
         }
         if entry.message.fields().len() == 0 {
-            text.push_str(&format!("| {name} | – | same | | as {} |\n", entry.method.name));
+            text.push_str(&format!("| {name} | – | {}\n", SAME.cells()));
         }
     }
     if !text.is_empty() {
-        part.push_str("\n| message | fields | state | note | shown by |\n|---|---|---|---|---|\n");
+        part.push_str("\n| message | fields | state | note |\n|---|---|---|---|\n");
         part.push_str(&text);
     }
 }

@@ -1,7 +1,7 @@
 //! The lists of etcd's metrics that Engram exports, and of those that it omits, with the reason.
 //! Must not know: values.
 
-use crate::support::{Counts, SupportLevel};
+use super::support::{Counts, SupportLevel};
 
 /// etcd's series that every member exports from the first scrape on.
 const EXPORTED: &[&str] = &[
@@ -156,13 +156,10 @@ pub(crate) fn tables() -> String {
         "\n## Metrics\n\n\
          Names, labels and types are etcd's. *mixin* marks series that etcd's alerts and \
          dashboard\n\
-         use; `suite metrics` evaluates those in a real Prometheus. Series exist from the first\n\
-         scrape (`services/gateway::every_documented_metric_is_exported_from_the_first_scrape`), \
-         and\n\
-         `suite gateway` checks that this table has all of etcd's. Histograms are also exported\n\
+         use. Series without a note exist from the first scrape. Histograms are also exported\n\
          with `--metrics basic`. Durations of ranges, hashes, snapshots and defragmentation \
          cover\n\
-         the whole call. `suite metrics` compares the counters with etcd's under a known load.\n\
+         the whole call.\n\
          Committed and applied proposals are counted from the member's start, and compressed\n\
          messages by their compressed size. Engram's own series start with `engram_`.\n\n\
          | series of etcd | mixin | state | note |\n\

@@ -1,24 +1,19 @@
 //! Generates `docs/compatibility/etcd.md`, which lists every RPC, field, HTTP endpoint, gateway
-//! path and metric of etcd 3.7, with Engram's level of support and the tests that show it.
+//! path and metric of etcd 3.7, with Engram's level of support.
 //!
-//! `cargo xtask generate` runs this program. RPCs are listed in `rpcs`, endpoints in `http_pages`,
-//! and metrics in `metrics`. Fields come from the protobuf descriptors, and `fields` lists the
-//! fields that need a note.
-//!
-//! Invariants: the page lists every field of every request and response message. A test is cited as
-//! `suite NAME` (a harness suite) or `folder/file::test`; `cargo xtask tidy` rejects a page that
-//! cites a test that does not exist.
+//! RPCs are listed in `rpcs`, endpoints in `http_pages`, and metrics in `metrics`. Fields come from
+//! the protobuf descriptors, and `fields` lists the fields that need a note. `flags` generates a
+//! page of its own.
 //!
 //! Must not know: how anything is served.
-#![expect(clippy::print_stdout, reason = "`cargo xtask generate` reads the page from stdout")]
 
 mod fields;
+mod flags;
 mod http_pages;
 mod messages;
 mod metrics;
 mod rpcs;
 mod support;
-#[cfg(test)]
 mod tests;
 
 use engram_server::config::{FLAGS, Treatment};
@@ -26,25 +21,17 @@ use engram_server::config::{FLAGS, Treatment};
 use rpcs::RPCS;
 use support::{Counts, SupportLevel};
 
-fn main() {
-    print!("{}", etcd_page());
-}
-
 const HEAD: &str = "# etcd 3.7 in Engram
 
 Engram serves every RPC of etcd's v3 API, so clients and etcdctl work unchanged. You may notice
 that transactions nest at most 32 levels deep, that `Downgrade` changes no version, and that Go's
 profiles and the metrics of etcd's internals are missing. See [Differences](differences.md).
 
-The tables below list every RPC, field, HTTP path and metric of etcd, and the tests of the API.
-The [flags](flags.md) have their own page. `cargo xtask generate` writes both pages.
+The tables below list every RPC, field, HTTP path and metric of etcd. The [flags](flags.md) have
+their own page. `make fix` generates both pages from `server/tests/services/pages`.
 
-- **same** means that Engram behaves as etcd does. For **better** and **partly**, the note
-  describes the difference.
-- *Shown by*: `suite NAME` is a suite of `jepsen-like-tests/store/harness` (`engram-harness NAME`):
-  `diff`, `auth`, `gateway`, `bad-input` and `etcdctl` send the same requests to etcd 3.7.3
-  and compare the complete responses. `folder/file::test` is a test of `cargo test`. `cargo xtask
-  tidy` rejects a name that does not exist. *as X* means the tests of the RPC X.
+*Same* means that Engram behaves as etcd does. For *better* and *partly*, the note describes the
+difference. The testing pages say [what is compared with etcd](../testing/etcd.md), and what is not.
 
 ";
 

@@ -42,51 +42,42 @@ impl SupportLevel {
     }
 }
 
-/// The support level of a feature and the tests that verify it.
+/// The support level of a feature, with its note.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SupportClaim {
     pub(crate) state: SupportLevel,
     /// A description of the differences from etcd, or empty if there are none.
     pub(crate) note: &'static str,
-    /// The suites and tests that verify the claim, with the strongest evidence first.
-    pub(crate) proofs: &'static [&'static str],
 }
 
-/// Returns a claim that the feature behaves as in etcd.
-pub(crate) const fn same(proofs: &'static [&'static str]) -> SupportClaim {
-    SupportClaim { state: SupportLevel::Same, note: "", proofs }
-}
+/// The claim that the feature behaves as in etcd.
+pub(crate) const SAME: SupportClaim = noted("");
 
 /// Returns a claim that the feature behaves as in etcd, with an explanatory note.
-pub(crate) const fn noted(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
-    SupportClaim { state: SupportLevel::Same, note, proofs }
+pub(crate) const fn noted(note: &'static str) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Same, note }
 }
 
 /// Returns a claim that the feature improves on etcd as the note describes.
-pub(crate) const fn better(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
-    SupportClaim { state: SupportLevel::Better, note, proofs }
+pub(crate) const fn better(note: &'static str) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Better, note }
 }
 
 /// Returns a claim that the feature works, with the exceptions in the note.
-pub(crate) const fn partly(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
-    SupportClaim { state: SupportLevel::Partly, note, proofs }
+pub(crate) const fn partly(note: &'static str) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Partly, note }
 }
 
 /// Returns a claim that the feature is not implemented, for the reason in the note.
-pub(crate) const fn missing(note: &'static str, proofs: &'static [&'static str]) -> SupportClaim {
-    SupportClaim { state: SupportLevel::Missing, note, proofs }
+pub(crate) const fn missing(note: &'static str) -> SupportClaim {
+    SupportClaim { state: SupportLevel::Missing, note }
 }
 
 impl SupportClaim {
-    /// Formats the last three cells of a table row: the support level, the note and the tests.
+    /// Formats the last two cells of a table row: the support level and the note.
     pub(crate) fn cells(&self) -> String {
-        format!("{} | {} | {} |", self.state.label(), self.note, proofs(self.proofs))
+        format!("{} | {} |", self.state.label(), self.note)
     }
-}
-
-/// Formats the table cell that lists the verifying tests.
-fn proofs(all: &[&str]) -> String {
-    all.iter().map(|proof| format!("`{proof}`")).collect::<Vec<_>>().join(", ")
 }
 
 /// The number of features of one kind at each support level.

@@ -1,7 +1,7 @@
 //! The bad-input suite: checks the exact response to each case, on Engram and where possible on
 //! etcd, and that the state is unchanged.
 //!
-//! `rows` is the table of the sixty cases, with the expected responses and the checks that prove
+//! `rows` is the table of the sixty cases, with the expected responses and this suite's checks of
 //! them. `docs/compatibility/bad-input.md` is generated from that table.
 //!
 //! Invariants: every expected result is written down in this suite, and so is every difference from

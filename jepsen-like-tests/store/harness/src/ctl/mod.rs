@@ -200,11 +200,17 @@ mod tests {
     }
 
     #[test]
-    fn differences_doc_lists_every_accepted_ctl_difference() {
+    fn generated_page_lists_every_accepted_ctl_difference() {
+        rig::generated::check_table(
+            "docs/testing/etcd.md",
+            "## etcdctl and `engram ctl`",
+            &ACCEPTED,
+        );
+    }
+
+    #[test]
+    fn testing_page_names_the_flags_that_the_help_may_omit() {
         let page = include_str!("../../../../../docs/testing/etcd.md");
-        for (what, how) in ACCEPTED {
-            assert!(page.contains(&format!("| {what} | {how} |")), "the page lacks {what}");
-        }
         for flag in verbs::HIDDEN {
             let flag = flag.trim_start_matches("options ");
             assert!(page.contains(&format!("`{flag}`")), "the page lacks {flag}");

@@ -191,16 +191,16 @@ pub fn leases(result: &mut LeaseLeasesResponse) {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn differences_doc_lists_every_mask() {
-        let comparison = include_str!("../../../../../docs/testing/etcd.md");
-        let differences = include_str!("../../../../../docs/compatibility/differences.md");
-        let tables =
-            [(comparison, super::MASKS), (differences, crate::bad_input::ENGRAM_ONLY_CASES)];
-        for (page, rows) in tables {
-            for (subject, reason) in rows {
-                let row = format!("| {subject} | {reason} |");
-                assert!(page.contains(&row), "the page lacks {subject}");
-            }
+    fn generated_page_lists_every_mask() {
+        rig::generated::check_table("docs/testing/etcd.md", "## gRPC requests", super::MASKS);
+    }
+
+    #[test]
+    fn differences_page_lists_the_cases_that_only_engram_gets() {
+        let page = include_str!("../../../../../docs/compatibility/differences.md");
+        for (subject, reason) in crate::bad_input::ENGRAM_ONLY_CASES {
+            let row = format!("| {subject} | {reason} |");
+            assert!(page.contains(&row), "the page lacks {subject}");
         }
     }
 

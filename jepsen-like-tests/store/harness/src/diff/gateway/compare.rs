@@ -157,11 +157,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn differences_page_lists_everything_the_comparison_ignores() {
-        let page = include_str!("../../../../../../docs/testing/etcd.md");
-        for (what, reason) in LEFT_OUT {
-            assert!(page.contains(&format!("| {what} | {reason} |")), "the page lacks {what}");
-        }
+    fn generated_page_lists_everything_the_comparison_ignores() {
+        rig::generated::check_table("docs/testing/etcd.md", "## HTTP requests", LEFT_OUT);
     }
 
     #[test]
