@@ -13,18 +13,17 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use cluster_tools::util::{TakeOver, take_over};
+use cluster_tools::util::{StateOpeners, TakeOver, take_over};
 use server::config::ServerConfig;
 
 use super::data_dir;
-use super::wiring::STATE_OPENERS;
 
 /// Converts an etcd data directory to Engram's format if the flag allows it, or completes a
 /// conversion that an earlier start began.
 ///
 /// *Errors*: etcd is running in the directory, its files are corrupt, or its member is one of
 /// several.
-pub(crate) fn take_over_if_needed(config: &ServerConfig) -> Result<()> {
+pub(crate) fn take_over_if_needed(config: &ServerConfig, openers: StateOpeners) -> Result<()> {
     let root = config.data_dir.as_path();
     let (member, new, backup) =
         (root.join("member"), root.join("member.new"), root.join("member.etcd"));
@@ -38,7 +37,7 @@ pub(crate) fn take_over_if_needed(config: &ServerConfig) -> Result<()> {
     let _lock = data_dir::lock(root)?;
     if is_wanted {
         ensure!(!backup.exists(), "{} remains from an earlier take-over", backup.display());
-        convert(config, &new)?;
+        convert(config, openers, &new)?;
         fs::rename(&member, &backup)
             .with_context(|| format!("cannot move etcd's files to {}", backup.display()))?;
         tracing::info!(path = %backup.display(), "etcd's own files are kept for a rollback");
@@ -48,7 +47,7 @@ pub(crate) fn take_over_if_needed(config: &ServerConfig) -> Result<()> {
     Ok(())
 }
 
-fn convert(config: &ServerConfig, new: &Path) -> Result<()> {
+fn convert(config: &ServerConfig, openers: StateOpeners, new: &Path) -> Result<()> {
     let root = config.data_dir.as_path();
     tracing::info!(path = %root.display(), "taking over the data directory of etcd");
     if new.exists() {
@@ -63,7 +62,7 @@ fn convert(config: &ServerConfig, new: &Path) -> Result<()> {
         log,
         alone: config.force_new_cluster,
     };
-    let taken = take_over(STATE_OPENERS, &plan)
+    let taken = take_over(openers, &plan)
         .with_context(|| format!("cannot take over {}", root.display()))?;
     for remark in taken.remarks {
         tracing::warn!("{remark}");

@@ -52,20 +52,21 @@ pub trait Sidecar: Send {
 pub struct MemberProcess {
     /// Whether standard input is a pipe from a parent process, in which case this process exits
     /// when the pipe closes.
-    pub(crate) has_parent: bool,
+    pub has_parent: bool,
     /// The sidecar that runs alongside the member, if any.
-    pub(crate) sidecar: Option<Box<dyn Sidecar>>,
+    pub sidecar: Option<Box<dyn Sidecar>>,
     /// Errors from other parts of the process. The first one stops the member.
-    pub(crate) failures: Option<mpsc::Receiver<anyhow::Error>>,
+    pub failures: Option<mpsc::Receiver<anyhow::Error>>,
     /// The number of connections that other listeners of the process may have open.
-    pub(crate) connections_reserved: usize,
+    pub connections_reserved: usize,
     /// Whether SIGQUIT stops the process cleanly, for a restart.
-    pub(crate) accepts_restart: bool,
+    pub accepts_restart: bool,
     /// A folder for the repair contacts that outlasts the data directory, if there is one.
-    pub(crate) contacts_folder: Option<PathBuf>,
+    pub contacts_folder: Option<PathBuf>,
     /// The keys that the backup archives include.
-    pub(crate) cluster_keys: Option<server::ReadClusterKeys>,
-    pub(crate) repair_progress: tokio::sync::watch::Sender<server::RepairProgress>,
+    pub cluster_keys: Option<server::ReadClusterKeys>,
+    /// Receives the progress of an automatic repair.
+    pub repair_progress: tokio::sync::watch::Sender<server::RepairProgress>,
 }
 
 /// The number of threads for a member's own tasks and for metrics. Clients, consensus, the log and
@@ -101,7 +102,7 @@ impl MemberProcess {
     /// Runs the member until a signal arrives. *Errors*: the member could not start, or its storage
     /// failed.
     pub fn run(mut self, config: ServerConfig) -> Result<()> {
-        take_over::take_over_if_needed(&config)?;
+        take_over::take_over_if_needed(&config, STATE_OPENERS)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(MEMBER_THREADS)
             .thread_name("member")
@@ -431,7 +432,7 @@ impl Ports {
             tls,
         };
         if config.admits_only_owner {
-            let filter = Arc::new(OwnerFilter::new());
+            let filter = Arc::new(OwnerFilter::for_this_user());
             filter.probe()?;
             // The metrics listener serves no keys, so it stays open to all users.
             for port in
