@@ -1,5 +1,5 @@
-//! Runs the scripts of `jepsen-like-tests/kubernetes/ecosystem/proofs`: Helm, operators and other projects,
-//! unmodified, each on a cluster of its own.
+//! Runs the scripts of `jepsen-like-tests/kubernetes/ecosystem/proofs`: Helm, operators and other
+//! projects, unmodified, each on a cluster of its own.
 //!
 //! Must not know: what a script checks.
 

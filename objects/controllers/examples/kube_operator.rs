@@ -1,5 +1,5 @@
-//! An operator built only on the `kube` crate, for `jepsen-like-tests/kubernetes/ecosystem`. It gives each
-//! Greeting a ConfigMap with its text, a status and a finalizer.
+//! An operator built only on the `kube` crate, for `jepsen-like-tests/kubernetes/ecosystem`. It
+//! gives each Greeting a ConfigMap with its text, a status and a finalizer.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Runs the pages that start containers, each in its own namespaces.
 //!
 //! Their blocks run as written, with the default ports, after sourcing
-//! `jepsen-like-tests/machines/cluster/page.sh`. The working directory has links to the repository's `bin`,
-//! `docs` and `jepsen-like-tests`.
+//! `jepsen-like-tests/machines/cluster/page.sh`. The working directory has links to the
+//! repository's `bin`, `docs` and `jepsen-like-tests`.
 
 use std::path::Path;
 use std::process::Command;
