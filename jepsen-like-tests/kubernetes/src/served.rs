@@ -25,8 +25,8 @@ These suites compare both servers:
 - *topics* has a script for each of several parts of the API.
 - *bad input*, *webhooks* and *kubectl* compare invalid requests, admission, and kubectl's output.
 
-`jepsen-like-tests/machines/cluster/streams.sh` tests connections to a node or a pod (attach, exec, log,
-portforward, proxy) with real kubelets.
+`jepsen-like-tests/machines/cluster/streams.sh` tests connections to a node or a pod
+(attach, exec, log, portforward, proxy) with real kubelets.
 
 | resource | suites |
 |---|---|
