@@ -19,7 +19,7 @@ pub(crate) struct Banner {
 
 impl Banner {
     /// Prints the banner of the running local server.
-    pub async fn print(self, local: &LocalServer, last_line: &str) {
+    pub(crate) async fn print(self, local: &LocalServer, last_line: &str) {
         let (server, folder) = (&local.state.server, &local.folder);
         let mut text = format!(
             "engram {ENGRAM_VERSION}  server {:?} at {}, ready in {} ms\n\n",

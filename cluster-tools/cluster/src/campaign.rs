@@ -19,7 +19,7 @@ const HALVED_AFTER: Duration = Duration::from_secs(600);
 const FACTOR_MAX: u32 = 8;
 
 /// Campaigns, and runs the controllers while this server leads, until `shutdown`.
-pub async fn run(
+pub(crate) async fn run(
     connection: ApiServerConnection,
     mut options: Options,
     shutdown: CancellationToken,

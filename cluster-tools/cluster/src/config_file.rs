@@ -33,7 +33,7 @@ pub(crate) struct GivenSettings {
 
 impl GivenSettings {
     /// Collects the settings from the `matches` of a subcommand that has [`SetupFlags`].
-    pub fn new(setup: &SetupFlags, matches: &ArgMatches) -> Result<Self> {
+    pub(crate) fn new(setup: &SetupFlags, matches: &ArgMatches) -> Result<Self> {
         let command = SettingFlags::command();
         let flags = command.get_arguments().filter_map(|arg| {
             let id = arg.get_id().as_str();

@@ -45,7 +45,7 @@ pub(crate) struct ServerContext {
 
 impl ServerContext {
     /// Returns a client of this server's member. *Errors*: the member has not opened its data yet.
-    pub fn store(&self) -> Result<StoreClient> {
+    pub(crate) fn store(&self) -> Result<StoreClient> {
         self.member.get().map(StoreClient::in_process).context("the server is still starting")
     }
 

@@ -36,7 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs Kubernetes until the server stops, and signals `ready` when pods can be created.
-pub async fn run(
+pub(crate) async fn run(
     context: Arc<ServerContext>,
     member: Arc<Member>,
     parts: KubernetesParts,

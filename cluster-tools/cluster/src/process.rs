@@ -60,7 +60,7 @@ pub(crate) fn check_phase(local: &LocalServer) -> Result<()> {
 }
 
 /// Runs the server until it is stopped. The caller holds the lock of its folder.
-pub async fn run(
+pub(crate) async fn run(
     local: LocalServer,
     parts: ServerParts,
     listener: TcpListener,

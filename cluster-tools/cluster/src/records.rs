@@ -87,7 +87,7 @@ impl StoreClient {
         AuthClient::new(self.0.clone())
     }
 
-    pub fn cluster(&self) -> ClusterClient<StoreService> {
+    pub(crate) fn cluster(&self) -> ClusterClient<StoreService> {
         ClusterClient::new(self.0.clone())
     }
 

@@ -35,7 +35,7 @@ pub(crate) struct InitCommand {
 }
 
 impl InitCommand {
-    pub async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
+    pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
         let given = GivenSettings::new(&self.setup, matches)?;
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
         launch.banner.invites = true;
@@ -94,7 +94,7 @@ pub(crate) struct ServerLaunch {
 }
 
 impl ServerLaunch {
-    pub fn new(folder: &ServerFolder, foreground: bool) -> Result<Self> {
+    pub(crate) fn new(folder: &ServerFolder, foreground: bool) -> Result<Self> {
         let banner = Banner { began: Instant::now(), invites: false };
         Ok(Self {
             folder: folder.clone(),

@@ -44,7 +44,7 @@ pub(crate) enum TokenRole {
 }
 
 impl TokenCommand {
-    pub async fn run(self, local: &LocalServer) -> Result<()> {
+    pub(crate) async fn run(self, local: &LocalServer) -> Result<()> {
         help::print_stdout(&format!("{}\n", create(local, self.role, self.ttl).await?));
         Ok(())
     }

@@ -69,6 +69,7 @@ pub(super) enum NodeAction {
 
 // The flags that `engram node` shares with `engram dev --containers`. This is not a doc comment,
 // because clap would use it in place of each command's description.
+#[expect(missing_docs, reason = "clap would print a doc comment")]
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct HostFlags {
     /// The node's name [default: the name from its last start, or the host name]

@@ -36,6 +36,7 @@ pub struct NodeTask {
 }
 
 impl NodeTask {
+    /// Starts the node in the background.
     pub fn start(host: Arc<NodeHost>, enrolment: Enrolment) -> Self {
         let ((sender, ready), shutdown) = (oneshot::channel(), CancellationToken::new());
         let task = tokio::spawn(run(host, enrolment, sender, shutdown.clone()));

@@ -22,7 +22,7 @@ use super::ranges::RangeList;
 use super::routes::{ClusterRanges, Routes};
 
 pub(super) use keeper::NetworkKeeper;
-pub(crate) use server::route_to_pods;
+pub use server::route_to_pods;
 
 pub(super) const CNI_FOLDER: &str = "/run/engram/cni";
 /// The file with the ranges from which the running pods have their addresses.

@@ -14,16 +14,17 @@ use controllers::node::ranges::NodeRangeSettings;
 
 // The flags for the ranges of pods and Services. This is not a doc comment, because clap would use
 // it in place of each command's description.
+#[expect(missing_docs, reason = "clap would print a doc comment")]
 #[derive(Debug, Clone, Default, PartialEq, Args)]
 pub struct RangeFlags {
     /// The address range for pods, of which each node gets a /24; for dual stack, add an IPv6
     /// range, as in 10.244.0.0/16,fd00:10:244::/56 [default: 10.244.0.0/16]
     #[arg(long, value_name = "CIDR[,CIDR]")]
-    pub(crate) pod_range: Option<RangeList>,
+    pub pod_range: Option<RangeList>,
     /// The address range for Services; for dual stack, add an IPv6 range, as in
     /// 10.96.0.0/16,fd00:10:96::/112 [default: 10.96.0.0/16]
     #[arg(long, value_name = "CIDR[,CIDR]")]
-    pub(crate) service_range: Option<RangeList>,
+    pub service_range: Option<RangeList>,
 }
 
 impl RangeFlags {
@@ -42,8 +43,10 @@ impl RangeFlags {
 /// The validated ranges of a cluster. They are displayed as the flags that select them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct AddressRanges {
-    pub(crate) pods: RangeList,
-    pub(crate) services: RangeList,
+    /// The addresses of pods.
+    pub pods: RangeList,
+    /// The cluster IPs of Services.
+    pub services: RangeList,
 }
 
 impl AddressRanges {
@@ -91,7 +94,7 @@ impl fmt::Display for AddressRanges {
 
 /// An IPv4 range, optionally followed by an IPv6 range. The text form separates them by a comma.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RangeList(pub(crate) Vec<IpRange>);
+pub struct RangeList(pub Vec<IpRange>);
 
 impl RangeList {
     /// Rejects an address of this machine that lies in the ranges of the given flag.
@@ -126,6 +129,7 @@ impl fmt::Display for RangeList {
     }
 }
 
+/// Rejects two ranges that overlap.
 pub fn ensure_disjoint(one: IpRange, other: IpRange) -> Result<()> {
     ensure!(!one.contains(other) && !other.contains(one), "{one} and {other} overlap");
     Ok(())

@@ -41,7 +41,7 @@ pub(crate) struct KubeconfigCommand {
 }
 
 impl KubeconfigCommand {
-    pub async fn run(self, local: &LocalServer) -> Result<()> {
+    pub(crate) async fn run(self, local: &LocalServer) -> Result<()> {
         ensure!(
             !local.state.cluster.store_only,
             "a cluster with --store-only has no Kubernetes API"

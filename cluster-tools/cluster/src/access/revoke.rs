@@ -37,7 +37,7 @@ pub(crate) struct RevokeCommand {
 }
 
 impl RevokeCommand {
-    pub async fn run(self, local: &LocalServer) -> Result<()> {
+    pub(crate) async fn run(self, local: &LocalServer) -> Result<()> {
         self.check_name(local).await?;
         let Self { kind, name, .. } = &self;
         let holder = format!("the {} {name:?}", kind.as_str());

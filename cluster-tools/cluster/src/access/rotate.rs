@@ -50,7 +50,7 @@ pub(crate) struct RotateCommand {
 }
 
 impl RotateCommand {
-    pub async fn run(self, local: &LocalServer) -> Result<()> {
+    pub(crate) async fn run(self, local: &LocalServer) -> Result<()> {
         let mut keys = self.check(local).await.context("nothing was changed")?;
         if !self.confirm.confirm(&self.plan(local, &keys).await?)? {
             return Ok(());

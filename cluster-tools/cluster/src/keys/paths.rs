@@ -32,7 +32,7 @@ pub(crate) struct PkiPaths {
 
 impl PkiPaths {
     /// Returns the paths for a server's folder, which is the folder that contains `pki/`.
-    pub fn new(folder: &Path) -> Self {
+    pub(crate) fn new(folder: &Path) -> Self {
         PkiPaths { folder: std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned()) }
     }
 

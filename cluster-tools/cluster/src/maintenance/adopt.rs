@@ -38,7 +38,7 @@ pub(crate) fn ensure_nothing_to_adopt(folder: &ServerFolder) -> Result<()> {
 }
 
 /// Adopts the control plane that is installed below `root`. Returns `None` after a dry run.
-pub async fn run(
+pub(crate) async fn run(
     root: &Path,
     folder: &ServerFolder,
     given: GivenSettings,

@@ -32,7 +32,8 @@ use clap::{ArgMatches, Subcommand};
 
 use super::folder::ServerFolder;
 
-pub(crate) use self::archived::{find_encryption, follow_keys};
+pub use self::archived::find_encryption;
+pub(crate) use self::archived::follow_keys;
 pub(crate) use self::refound::{PreparedFolder, wait_until_resumed};
 pub(crate) use self::remove::was_removed;
 pub(crate) use self::status::ClusterHealth;
@@ -55,7 +56,7 @@ pub(crate) enum MaintenanceCommand {
 
 impl MaintenanceCommand {
     /// Runs the command, which may leave a folder whose server must start.
-    pub async fn run(
+    pub(crate) async fn run(
         self,
         folder: &ServerFolder,
         matches: &ArgMatches,

@@ -6,7 +6,7 @@
 //! Invariants: the service needs no quorum; without a certificate of the peer CA, only the calls
 //! for joining can be reached.
 
-pub mod client;
+pub(crate) mod client;
 
 use std::time::Duration;
 

@@ -33,7 +33,7 @@ pub(crate) struct KnownServers {
 impl KnownServers {
     /// Reads the file. A `join` URL that is not in it replaces all servers, because the cluster has
     /// moved. Without a usable file, as after an upgrade, the node knows only `fallback`.
-    pub fn load(host: &NodeHost, join: Option<&str>, fallback: &str) -> Self {
+    pub(crate) fn load(host: &NodeHost, join: Option<&str>, fallback: &str) -> Self {
         let file = std::fs::read(host.path(FILE)).unwrap_or_default();
         let file: Value = serde_json::from_slice(&file).unwrap_or_default();
         let mut known = Self {

@@ -33,7 +33,7 @@ pub(crate) struct NetworkKeeper {
 
 impl NetworkKeeper {
     /// Updates the machine if the cluster's nodes have changed.
-    pub async fn follow(
+    pub(crate) async fn follow(
         &mut self,
         host: &NodeHost,
         watch: &NodeWatch,
