@@ -112,7 +112,7 @@ async fn auth_status_is_available_without_credentials() {
     assert!(status.into_inner().enabled);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn authenticate_returns_a_valid_token_for_the_correct_password() {
     let node = one_with(FLAGS).await;
     let credentials = |name: &str, password: &str| pb::AuthenticateRequest {

@@ -1,7 +1,7 @@
 //! One test for each published bypass of etcd's permissions, and tests for the cases in which
 //! Engram is stricter.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use pb::request_op::Request as Operation;
 use pb::watch_request::RequestUnion;
@@ -221,7 +221,7 @@ async fn an_open_ended_watch_needs_read_permission_on_the_whole_range() {
     assert_eq!(response.cancel_reason, reason);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_watch_is_canceled_within_a_second_of_losing_permission() {
     let (node, root, ann) = member_with_auth().await;
     let mut watch = Watch::open(&node, &ann, "r", b"").await;
@@ -231,7 +231,7 @@ async fn a_watch_is_canceled_within_a_second_of_losing_permission() {
 
     let request = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ann-role".into() };
     auth(&node).user_revoke_role(root.request(request)).await.expect("revoked");
-    let revoked = Instant::now();
+    let revoked = tokio::time::Instant::now();
     node.kv().put(root.request(put("r"))).await.expect("put");
     let end = watch.next().await;
     assert!(end.canceled && end.events.is_empty(), "{end:?}");

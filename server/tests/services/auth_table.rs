@@ -4,7 +4,6 @@
 //! without a row fails the test, so a new RPC must declare who may call it.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use prost::Message as _;
 use proto::authpb::Permission;
@@ -15,7 +14,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Code, Status};
 
 use crate::auth::{FLAGS, TestCaller, add_user, enable_auth, login};
-use crate::support::{TestMember, one_with};
+use crate::support::{TEST_TIMEOUT, TestMember, one_with};
 
 /// The callers that an RPC accepts.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -255,9 +254,6 @@ impl Decoder for BytesCodec {
     }
 }
 
-/// The time after which a stream without any response counts as having accepted its caller.
-const SILENCE: Duration = Duration::from_millis(500);
-
 /// Calls an RPC as a bidirectional stream, which works for every call type, and returns the first
 /// response.
 async fn call(
@@ -275,10 +271,7 @@ async fn call(
         let response = client.streaming(caller.request(requests), path, BytesCodec).await?;
         response.into_inner().message().await
     };
-    match tokio::time::timeout(SILENCE, first).await {
-        Ok(first) => first,
-        Err(_) => Ok(Some(Vec::new())),
-    }
+    tokio::time::timeout(TEST_TIMEOUT, first).await.expect("a response in time")
 }
 
 /// Returns the auth error that rejected a caller, or `None` if the caller was accepted, whatever

@@ -82,7 +82,7 @@ async fn put(node: &TestMember) -> Result<(), tonic::Status> {
     node.kv().put(put).await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_diverged_member_raises_a_corrupt_alarm_that_blocks_writes_until_cleared() {
     let network = MemoryNetwork::new();
     let nodes = support::cluster_on(&network, 3, "").await;

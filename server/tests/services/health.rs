@@ -10,7 +10,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::support::{TestMember, cluster_with_logs, eventually, http};
+use crate::support::{FAST_TIMERS, TestMember, cluster_with_logs, eventually, http};
 
 /// The default timing, with which a cluster keeps its leader on an overloaded machine.
 const TIMING: &str = "--heartbeat-interval 100 --election-timeout 1000";
@@ -147,27 +147,35 @@ async fn a_stopping_member_ends_streams_and_finishes_the_write_in_flight() {
     stop.await.expect("no panic");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_moves_away_from_a_persistently_slow_disk() {
-    let gates = [(); 3].map(|()| Arc::<SyncGate>::default());
-    let logs = gates.iter().map(|gate| Arc::new(Gated(MemoryLogFiles::new(), gate.clone())) as _);
-    let nodes = cluster_with_logs(logs.collect(), "--slow-disk-threshold 20ms").await;
-    let find_leader = || nodes.iter().position(|node| node.member.leadership().is_leader);
-    let slow = eventually("a leader", || async { find_leader() }).await;
-    eventually("another leader", || async {
-        let _sync_waits = gates[slow].lock().await;
-        let put = async {
-            drop(
-                nodes[slow]
-                    .kv()
-                    .put(pb::PutRequest { key: "a".into(), ..Default::default() })
-                    .await,
-            );
-            std::future::pending::<()>().await;
-        };
-        drop(tokio::time::timeout(std::time::Duration::from_millis(100), put).await);
-        let (_, metrics) = http(&nodes[slow].address, "GET", "/metrics").await;
-        find_leader().filter(|leader| *leader != slow && metrics.contains("\nengram_disk_slow 1"))
-    })
-    .await;
+/// On a busy machine, every disk seems slow.
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn leadership_moves_away_from_a_persistently_slow_disk() {
+        let gates = [(); 3].map(|()| Arc::<SyncGate>::default());
+        let logs =
+            gates.iter().map(|gate| Arc::new(Gated(MemoryLogFiles::new(), gate.clone())) as _);
+        let flags = format!("{FAST_TIMERS} --slow-disk-threshold 20ms");
+        let nodes = cluster_with_logs(logs.collect(), &flags).await;
+        let find_leader = || nodes.iter().position(|node| node.member.leadership().is_leader);
+        let slow = eventually("a leader", || async { find_leader() }).await;
+        eventually("another leader", || async {
+            let _sync_waits = gates[slow].lock().await;
+            let put = async {
+                drop(
+                    nodes[slow]
+                        .kv()
+                        .put(pb::PutRequest { key: "a".into(), ..Default::default() })
+                        .await,
+                );
+                std::future::pending::<()>().await;
+            };
+            drop(tokio::time::timeout(std::time::Duration::from_millis(100), put).await);
+            let (_, metrics) = http(&nodes[slow].address, "GET", "/metrics").await;
+            find_leader()
+                .filter(|leader| *leader != slow && metrics.contains("\nengram_disk_slow 1"))
+        })
+        .await;
+    }
 }

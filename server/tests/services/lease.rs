@@ -61,7 +61,7 @@ async fn revoke_keep_alive_and_time_to_live_each_report_a_missing_lease() {
     assert_eq!((response.id, response.ttl, response.granted_ttl), (9, -1, 0));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn revoking_a_lease_deletes_its_keys() {
     let node = one().await;
     grant(&node, 5, 100).await;
@@ -77,7 +77,7 @@ async fn revoking_a_lease_deletes_its_keys() {
     assert_eq!(node.get("a").await, None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_expired_lease_is_deleted_with_its_keys() {
     let node = one().await;
     grant(&node, 5, 1).await;
@@ -86,7 +86,7 @@ async fn an_expired_lease_is_deleted_with_its_keys() {
     assert_eq!(time_to_live(&node, 5).await.ttl, -1);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lease_that_is_kept_alive_does_not_expire() {
     let node = one().await;
     grant(&node, 5, 1).await;
@@ -103,7 +103,7 @@ fn leader_of(nodes: &[TestMember]) -> Option<usize> {
     nodes.iter().position(|node| node.member.leadership().is_leader)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn any_member_keeps_leases_alive_through_the_leader() {
     let nodes = cluster(3).await;
     let leader = eventually("a leader", || async { leader_of(&nodes) }).await;
@@ -114,7 +114,7 @@ async fn any_member_keeps_leases_alive_through_the_leader() {
     assert!(time_to_live(follower, 5).await.ttl >= 58);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_expires_leases_granted_by_the_old_leader() {
     let nodes = cluster(3).await;
     let leader = eventually("a leader", || async { leader_of(&nodes) }).await;
@@ -180,7 +180,7 @@ async fn transfer_leadership(nodes: &[TestMember]) -> usize {
     next
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leases_remaining_ttl_survives_a_leader_change() {
     let clock = Arc::new(SteppedClock::default());
     let nodes = cluster_with_clock(&clock, 3).await;

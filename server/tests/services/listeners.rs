@@ -245,7 +245,7 @@ fn with_leader<T>(message: T) -> Request<T> {
     request
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn calls_and_streams_that_require_a_leader_fail_without_one() {
     let mut nodes = cluster(3).await;
     let last = nodes.remove(0);

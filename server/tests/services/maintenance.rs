@@ -117,7 +117,7 @@ async fn move_leader_rejects_an_unknown_target() {
     assert_eq!((rejected.code(), rejected.message()), (Code::FailedPrecondition, text));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn leadership_moves_to_the_named_member() {
     let nodes = crate::support::cluster(3).await;
     let leader = crate::support::eventually("a leader", || async {

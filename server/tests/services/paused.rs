@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use engram_server::clock::{Clock, Moment};
 use engram_server::{ClientService, Member, client_service};
 use futures::stream::BoxStream;
 use proto::etcdserverpb as pb;
@@ -16,9 +15,9 @@ use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use store::MemberId;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use crate::support::{MemberDisks, start_on};
+use crate::support::{MemberDisks, runtime_clock, start_on};
 
 /// The members of a cluster. Member 0 is the first leader.
 pub(crate) struct PausedCluster {
@@ -50,11 +49,11 @@ impl PausedCluster {
     }
 
     async fn start_some(size: usize, timeouts_ms: &[u64], flags: &str) -> Self {
-        let clock = Arc::new(RuntimeClock(Instant::now()));
+        let clock = runtime_clock();
         let mut cluster =
             Self { network: MemoryNetwork::new(), members: Vec::new(), sync_times: Vec::new() };
         for (at, timeout_ms) in timeouts_ms.iter().enumerate() {
-            let disks = MemberDisks::new(Arc::clone(&clock) as _);
+            let disks = MemberDisks::new(Arc::clone(&clock));
             let flags = format!("--heartbeat-interval 100 --election-timeout {timeout_ms} {flags}");
             let member = start_on(&cluster.network, size, at, &flags, &disks).await;
             cluster.members.push(member);
@@ -119,14 +118,6 @@ impl PausedCluster {
 /// Lets simulated time pass.
 pub(crate) async fn pass_ms(time_ms: u64) {
     sleep(Duration::from_millis(time_ms)).await;
-}
-
-struct RuntimeClock(Instant);
-
-impl Clock for RuntimeClock {
-    fn now(&self) -> Moment {
-        Moment(self.0.elapsed())
-    }
 }
 
 #[derive(Default)]

@@ -1,17 +1,20 @@
 //! Runs members in this process, with in-memory engines, logs and network but real client ports, so
 //! that a test sees what any etcd client sees.
+//!
+//! A test that depends on a timer pauses the runtime's clock. Each wait for a socket then advances
+//! the clock to the next timer, which is at most one heartbeat interval away.
 
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use engram_server as server;
 use proto::etcdserverpb as pb;
 use raft::log::{LogFiles, MemoryLogFiles, SyncTime};
 use raft::{MemoryNetwork, RuntimeChoice};
-use server::clock::{Clock, Moment, SystemClock};
+use server::clock::{Clock, Moment};
 use server::config::{self, Endpoint};
 use server::{Member, MemberParts};
 use services::etcdserverpb::cluster_client::ClusterClient;
@@ -22,11 +25,15 @@ use services::etcdserverpb::watch_client::WatchClient;
 use services::v3electionpb::election_client::ElectionClient;
 use services::v3lockpb::lock_client::LockClient;
 use store::engine::MemoryEngines;
+use tokio::time::Instant;
 use tonic::transport::Channel;
 
 /// The timeout for test waits. It is long enough for a loaded machine, and is never reached when
 /// things work.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Short timers. Several members need a paused clock or an idle machine to keep a leader with them.
+pub(crate) const FAST_TIMERS: &str = "--heartbeat-interval 20 --election-timeout 200";
 
 /// A test member and its client port.
 pub(crate) struct TestMember {
@@ -101,6 +108,19 @@ impl SteppedClock {
 impl Clock for SteppedClock {
     fn now(&self) -> Moment {
         Moment(*self.0.lock().expect("no holder panics"))
+    }
+}
+
+/// Returns the runtime's clock, which a test can pause.
+pub(crate) fn runtime_clock() -> Arc<dyn Clock> {
+    Arc::new(RuntimeClock(Instant::now()))
+}
+
+struct RuntimeClock(Instant);
+
+impl Clock for RuntimeClock {
+    fn now(&self) -> Moment {
+        Moment(self.0.elapsed())
     }
 }
 
@@ -184,7 +204,7 @@ pub(crate) async fn cluster_with_logs(
 ) -> Vec<TestMember> {
     let (network, size, mut started) = (MemoryNetwork::new(), logs.len(), Vec::new());
     for (at, log_files) in logs.into_iter().enumerate() {
-        let disks = MemberDisks::new(SystemClock::shared());
+        let disks = MemberDisks::new(runtime_clock());
         let disks = MemberDisks { log_files, log_blocks: true, ..disks };
         started.push(start_on(&network, size, at, flags, &disks).await);
     }
@@ -196,7 +216,7 @@ pub(crate) async fn cluster_with_gates(gates: &[PublishGate], flags: &str) -> Ve
     let (network, mut started) = (MemoryNetwork::new(), Vec::new());
     for (at, gate) in gates.iter().enumerate() {
         let publish_gate = Some(Arc::clone(gate));
-        let disks = MemberDisks { publish_gate, ..MemberDisks::new(SystemClock::shared()) };
+        let disks = MemberDisks { publish_gate, ..MemberDisks::new(runtime_clock()) };
         started.push(start_on(&network, gates.len(), at, flags, &disks).await);
     }
     serve_when_ready(started).await
@@ -243,7 +263,7 @@ pub(crate) async fn start(
     at: usize,
     flags: &str,
 ) -> Arc<Member> {
-    start_on(network, size, at, flags, &MemberDisks::new(SystemClock::shared())).await
+    start_on(network, size, at, flags, &MemberDisks::new(runtime_clock())).await
 }
 
 /// Returns the peer URL of the member with this index.
@@ -263,10 +283,8 @@ pub(crate) async fn join_with(
     id: u64,
     flags: &str,
 ) -> TestMember {
-    let (flags, disks) = (
-        &format!("--initial-cluster-state existing {flags}"),
-        MemberDisks::new(SystemClock::shared()),
-    );
+    let (flags, disks) =
+        (&format!("--initial-cluster-state existing {flags}"), MemberDisks::new(runtime_clock()));
     let member = start_as(network, size, size - 1, flags, &disks, store::MemberId(id)).await;
     member.ready().await.expect("the member gets ready");
     serve(member).await
@@ -294,9 +312,10 @@ async fn start_as(
     let urls: Vec<String> = (0..size).map(peer_url).collect();
     let cluster: Vec<String> = (0..size).map(|at| format!("n{at}={}", urls[at])).collect();
     let own = &urls[at];
+    let timers = if size == 1 { FAST_TIMERS } else { "" };
     let line = format!(
         "--name n{at} --listen-peer-urls {own} --initial-advertise-peer-urls {own} \
-         --initial-cluster {} --heartbeat-interval 20 --election-timeout 200 {flags}",
+         --initial-cluster {} {timers} {flags}",
         cluster.join(",")
     );
     let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();

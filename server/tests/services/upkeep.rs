@@ -9,12 +9,13 @@ use raft::MemoryNetwork;
 use raft_proto::peer::repair_response::Result as Decision;
 use raft_proto::peer::{HelloRequest, Inquiry, RepairContacts, RepairRequest};
 
-use crate::support::{self, eventually, peer_url};
+use crate::paused::pass_ms;
+use crate::support::{self, FAST_TIMERS, eventually, peer_url};
 
 async fn start_members<const N: usize>(flags: [&str; N]) -> Vec<Arc<Member>> {
     let (network, mut members) = (MemoryNetwork::new(), Vec::new());
     for (at, flags) in flags.into_iter().enumerate() {
-        members.push(support::start(&network, N, at, flags).await);
+        members.push(support::start(&network, N, at, &format!("{FAST_TIMERS} {flags}")).await);
     }
     for member in &members {
         member.ready().await.expect("ready");
@@ -71,9 +72,10 @@ async fn one_repair_is_granted_at_a_time_and_none_after_it_has_timed_out() {
     let grant = expect(&members, &first, "Granted").await;
     assert_eq!(expect(&members, &first, "Granted").await, grant);
     expect(&members, &second, "another repair is in progress").await;
-    let mut seconds = tokio::time::interval(std::time::Duration::from_secs(100));
-    for _ in 0..5 {
-        seconds.tick().await;
+    // A repair may take 360 s. Each step skips five heartbeats, but is within the leader's lease.
+    for _ in 0..3000 {
+        tokio::time::advance(std::time::Duration::from_millis(120)).await;
+        pass_ms(1).await;
     }
     expect(&members, &second, "a repair has failed").await;
 }
@@ -94,7 +96,7 @@ async fn leadership_moves_to_the_live_voter_with_the_highest_priority() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn dead_voter_is_replaced_by_a_spare_and_not_by_another_learner() {
     let (network, flags) = (MemoryNetwork::new(), "--replace-dead-after 3s --max-learners 2");
     let mut nodes = support::cluster_on(&network, 3, flags).await;

@@ -207,9 +207,14 @@ async fn small_messages_that_wait_for_their_handler_do_not_end_the_connection() 
 async fn cancelled_calls_do_not_end_the_connection() {
     let node = one().await;
     let mut client = FrameClient::connect(&node, "localhost").await;
-    for _ in 0..MANY {
+    for number in 0..MANY {
         let stream = client.open_call(RANGE, &[]);
         client.queue(RST_STREAM, 0, stream, &CANCEL);
+        // The burst takes seconds of CPU time, and a cancelled call has no response. The responses
+        // to these requests show the client that the server is making progress.
+        if number % 1000 == 0 {
+            client.open("GET", "/version", &[], END_STREAM);
+        }
     }
     client.assert_is_served().await;
 }
