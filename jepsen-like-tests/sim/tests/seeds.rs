@@ -7,7 +7,8 @@ fn settings(seed: u64) -> Settings {
 }
 
 #[test]
-fn same_seed_produces_the_same_trace() {
+fn only_the_same_seed_produces_the_same_trace() {
+    let mut previous = None;
     for seed in 101..106 {
         let (first, second) = (run(settings(seed)), run(settings(seed)));
         assert_eq!(first.findings, Vec::<String>::new(), "seed {seed}: {}", first.plan);
@@ -15,6 +16,9 @@ fn same_seed_produces_the_same_trace() {
         assert!(first.trace.count() > 100, "seed {seed} did something");
         assert!(first.completed > 0, "clients of seed {seed} got responses");
         assert!(first.leases.0 > 0, "a client held a lease in seed {seed}");
+        if let Some(previous) = previous.replace(second) {
+            assert!(first_difference(&previous, &first).is_some(), "seed {seed}");
+        }
     }
 }
 
@@ -34,12 +38,6 @@ fn clients_see_one_store_while_two_clusters_switch_roles_under_faults() {
         assert!(outcome.plan.contains("moves: true") && outcome.completed > 0);
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}: {}", outcome.plan);
     }
-}
-
-#[test]
-fn different_seeds_produce_different_traces() {
-    let (first, second) = (run(settings(107)), run(settings(108)));
-    assert!(first_difference(&first, &second).is_some());
 }
 
 /// Runs seeds until a run detects the injected bug, and returns that run's first finding.
