@@ -63,8 +63,8 @@ async fn server(respond: fn(&str) -> String) -> (Client, Arc<AtomicUsize>) {
     (connect_plainly(&address).expect("a client"), count)
 }
 
-/// Watches ConfigMaps for a while. Returns the numbers of requests sent and of full lists received.
-async fn watch_for(respond: fn(&str) -> String, seconds: u64) -> (usize, usize) {
+/// Watches ConfigMaps until the third request. Returns the time and the number of lists received.
+async fn watch(respond: fn(&str) -> String) -> (Duration, usize) {
     let (client, count) = server(respond).await;
     let (stop, states) = (CancellationToken::new(), Arc::new(AtomicUsize::new(0)));
     let restarts = Arc::clone(&states);
@@ -79,13 +79,17 @@ async fn watch_for(respond: fn(&str) -> String, seconds: u64) -> (usize, usize) 
             }
         },
     );
-    drop(tokio::time::timeout(Duration::from_secs(seconds), following).await);
-    (count.load(Ordering::Relaxed), states.load(Ordering::Relaxed))
+    let began = Instant::now();
+    let mut following = std::pin::pin!(following);
+    while count.load(Ordering::Relaxed) < 3 {
+        let step = tokio::time::timeout(Duration::from_millis(10), &mut following).await;
+        assert!(step.is_err() && began.elapsed() < Duration::from_secs(60), "no third request");
+    }
+    (began.elapsed(), states.load(Ordering::Relaxed))
 }
 
-/// How long each test watches. With backoff delays of at least 0.8, 1.6 and 3.2 seconds, no fifth
-/// request fits into this time.
-const SECONDS: u64 = 5;
+/// The sum of the first two backoff delays, without their jitter.
+const TWO_DELAYS: Duration = Duration::from_millis(800 + 1600);
 
 #[tokio::test]
 async fn watch_backs_off_when_the_server_closes_it_immediately() {
@@ -93,16 +97,16 @@ async fn watch_backs_off_when_the_server_closes_it_immediately() {
         true => STATE.to_owned(),
         false => String::new(),
     };
-    let (requests, states) = watch_for(state_once, SECONDS).await;
-    assert!((2..=4).contains(&requests), "{requests} requests");
+    let (time, states) = watch(state_once).await;
+    assert!(time >= TWO_DELAYS, "{time:?}");
     assert_eq!(states, 1, "the watch goes on from where it was");
 }
 
 #[tokio::test]
 async fn relist_backs_off_when_every_resource_version_is_expired() {
-    let (requests, states) = watch_for(|_| format!("{STATE}{EXPIRED}"), SECONDS).await;
-    assert!((2..=4).contains(&requests), "{requests} requests");
-    assert_eq!(requests, states, "each request relists");
+    let (time, states) = watch(|_| format!("{STATE}{EXPIRED}")).await;
+    assert!(time >= TWO_DELAYS, "{time:?}");
+    assert!(states >= 2, "each finished request relists");
 }
 
 /// Starts a server that never responds. Returns a client, and a channel that receives the

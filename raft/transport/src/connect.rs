@@ -244,9 +244,10 @@ mod tests {
         let silent = silent.local_addr().expect("bound");
         let listens = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let responsive = listens.local_addr().expect("bound");
-        let closed = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        // A socket that does not listen refuses connections, and keeps its port from other tests.
+        let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+        closed.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
         let refuses = closed.local_addr().expect("bound");
-        drop(closed);
         for addresses in [vec![silent, responsive], vec![refuses, silent, silent, responsive]] {
             let connected = connect_first(addresses, None).await.expect("one address responds");
             assert_eq!(connected.peer_addr().expect("connected"), responsive);

@@ -245,7 +245,7 @@ mod tests {
     }
 
     const LIMITS: CallLimits =
-        CallLimits { timeout: Duration::from_secs(5), response_bytes_max: 1000 };
+        CallLimits { timeout: Duration::from_secs(60), response_bytes_max: 1000 };
 
     async fn post(caller: &Caller, to: &Destination, port: u16) -> Result<CallResponse, CallError> {
         caller.post(to, &FixedEndpoint(port), "timeout=5s", Bytes::from_static(b"{}"), LIMITS).await

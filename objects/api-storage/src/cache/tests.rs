@@ -67,7 +67,7 @@ async fn a_consistent_list_reads_the_store_when_the_watch_does_not_catch_up() {
     assert_eq!((keys(&listed), listed.revision), (vec!["a/x"], revision));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn consistent_list_does_not_wait_if_the_store_reports_no_progress() {
     let storage = Breakable::new();
     storage.silence();
@@ -498,7 +498,7 @@ async fn slow_watcher_is_closed_without_blocking_other_watchers() {
     assert!(behind < 100, "it received {behind} changes");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn watch_sends_a_final_bookmark_before_its_timeout() {
     let storage = Breakable::new();
     let cache = storage.cache().await;

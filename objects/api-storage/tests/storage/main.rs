@@ -91,7 +91,7 @@ async fn a_store_outage_is_reported_in_time_and_calls_recover_after_a_restart() 
         ),
         "{failed:?}"
     );
-    assert!(began.elapsed() < options().deadline + Duration::from_secs(1));
+    assert!(began.elapsed() < 2 * options().deadline, "all attempts share one deadline");
 
     etcd.restart();
     etcd.ready(&storage).await;

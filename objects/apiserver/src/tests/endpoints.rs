@@ -16,7 +16,7 @@ async fn endpoint_ips(api: &Api) -> Vec<String> {
     addresses.iter().map(|it| it["ip"].as_str().unwrap_or_default().to_owned()).collect()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn endpoints_list_servers_with_a_live_lease() {
     let storage = Arc::new(MemoryStorage::new());
     let api = Api::with_storage(storage.clone(), 1);
@@ -31,7 +31,7 @@ async fn endpoints_list_servers_with_a_live_lease() {
     announce(&api.registry, own, 6443).await.expect("announced");
     assert_eq!(endpoint_ips(&api).await, ["192.0.2.7", "192.0.2.9"]);
     while storage.get(key).await.expect("memory").stored.is_some() {
-        tokio::task::yield_now().await;
+        tokio::time::advance(Duration::from_millis(100)).await;
     }
     announce(&api.registry, own, 6443).await.expect("announced");
     assert_eq!(endpoint_ips(&api).await, ["192.0.2.7"]);

@@ -2,22 +2,6 @@
 
 use super::*;
 
-#[tokio::test]
-async fn a_second_server_cannot_bind_the_port_until_the_first_stops() {
-    let first = TestServer::new(|_| {}).await;
-    let address = first.server.address();
-    let folder = tempfile::tempdir().expect("a folder");
-    let second = async |folder: &Path| {
-        serve(Options::new(address, folder.into()), Arc::new(MemoryStorage::default())).await
-    };
-    let error = second(folder.path()).await.expect_err("it is taken").to_string();
-    assert!(error.contains("cannot listen on 127.0.0.1"), "{error}");
-    let began = Instant::now();
-    first.server.stop().await;
-    assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
-    second(folder.path()).await.expect("it is free").stop().await;
-}
-
 /// Advances the clock of the server, which runs on this thread.
 async fn advance_clock(time: Duration) {
     tokio::time::pause();
@@ -155,4 +139,25 @@ async fn writes_over_the_in_flight_limit_get_429_while_reads_succeed() {
     let response = server.request("POST", path, &[JSON], r#"{"metadata":{"name":"a"}}"#).await;
     assert_eq!((response.code, response.header("retry-after")), (429, "1"));
     assert_eq!(server.get(path).await.code, 200);
+}
+
+/// This test measures the duration of a shutdown, and binds a port that it has released.
+mod alone {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_second_server_cannot_bind_the_port_until_the_first_stops() {
+        let first = TestServer::new(|_| {}).await;
+        let address = first.server.address();
+        let folder = tempfile::tempdir().expect("a folder");
+        let second = async |folder: &Path| {
+            serve(Options::new(address, folder.into()), Arc::new(MemoryStorage::default())).await
+        };
+        let error = second(folder.path()).await.expect_err("it is taken").to_string();
+        assert!(error.contains("cannot listen on 127.0.0.1"), "{error}");
+        let began = Instant::now();
+        first.server.stop().await;
+        assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
+        second(folder.path()).await.expect("it is free").stop().await;
+    }
 }

@@ -10,33 +10,10 @@ use store::MemberId;
 use crate::members::{MemberDisk, cluster_of, leader, listeners, put, start, started};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_members_replicate_over_sockets_and_transfer_leadership_on_shutdown() {
-    let mut members = started(&Default::default()).await;
-    let first = leader(&members).await;
-    for number in 0..30 {
-        let (consensus, reader) = &members[number % 3];
-        let outcome =
-            consensus.propose(put(&format!("k{number}"), vec![0])).await.expect("accepted");
-        assert!(reader.revision() >= outcome.revision);
-        members[(number + 1) % 3].0.read_index().await.expect("confirmed");
-        assert!(members[(number + 1) % 3].1.revision() >= outcome.revision);
-    }
-    let began = Instant::now();
-    let (stopped, _) = members.remove(first);
-    stopped.shutdown().await;
-    assert!(began.elapsed() < Duration::from_millis(1500), "{:?}", began.elapsed());
-    leader(&members).await;
-    members[0].0.propose(put("after", vec![0])).await.expect("accepted");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transport_distinguishes_an_unreachable_peer_from_an_identity_mismatch() {
-    let listeners = listeners(2).await;
+    let mut listeners = listeners(1).await;
     let cluster = cluster_of(&listeners);
-    let mut listeners = listeners.into_iter();
-    let running = listeners.next().expect("two");
-    let (consensus, _) = start(0, &cluster[..1], running, &MemberDisk::default()).await;
-    drop(listeners);
+    let (consensus, _) = start(0, &cluster, listeners.remove(0), &MemberDisk::default()).await;
     let transport = TonicTransport::new();
     let hello = |urls: &[String]| {
         let address = raft::PeerAddress { member_id: MemberId(0), peer_urls: urls.to_vec() };
@@ -45,7 +22,11 @@ async fn transport_distinguishes_an_unreachable_peer_from_an_identity_mismatch()
     };
     let response = hello(&cluster[0].peer_urls).await.expect("the member responds");
     assert_eq!(response.member_id, consensus.ids().1.0);
-    let unreachable = hello(&cluster[1].peer_urls).await.expect_err("the peer is not running");
+    // A socket that does not listen refuses connections, and keeps its port from other tests.
+    let closed = tokio::net::TcpSocket::new_v4().expect("a socket");
+    closed.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let urls = [format!("http://{}", closed.local_addr().expect("bound"))];
+    let unreachable = hello(&urls).await.expect_err("the peer is not running");
     assert!(matches!(unreachable, raft::PeerError::Unreachable(_)), "{unreachable:?}");
     // A call addressed to a different member than the one that receives it is rejected.
     let address =
@@ -75,5 +56,30 @@ async fn thousands_of_forwarded_proposals_do_not_break_the_connection() {
         });
         let outcomes = futures::future::join_all(proposals).await;
         assert!(outcomes.iter().all(Result::is_ok), "{:?}", outcomes.iter().find(|o| o.is_err()));
+    }
+}
+
+/// This test measures the duration of a shutdown.
+mod alone {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn three_members_replicate_over_sockets_and_transfer_leadership_on_shutdown() {
+        let mut members = started(&Default::default()).await;
+        let first = leader(&members).await;
+        for number in 0..30 {
+            let (consensus, reader) = &members[number % 3];
+            let outcome =
+                consensus.propose(put(&format!("k{number}"), vec![0])).await.expect("accepted");
+            assert!(reader.revision() >= outcome.revision);
+            members[(number + 1) % 3].0.read_index().await.expect("confirmed");
+            assert!(members[(number + 1) % 3].1.revision() >= outcome.revision);
+        }
+        let began = Instant::now();
+        let (stopped, _) = members.remove(first);
+        stopped.shutdown().await;
+        assert!(began.elapsed() < Duration::from_millis(1500), "{:?}", began.elapsed());
+        leader(&members).await;
+        members[0].0.propose(put("after", vec![0])).await.expect("accepted");
     }
 }
