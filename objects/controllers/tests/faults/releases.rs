@@ -133,7 +133,8 @@ async fn a_claim_stays_protected_while_a_pod_of_its_namespace_is_unreadable() {
         let server = ScriptedServer::new();
         let claim = with_metadata(object("data", json!({})), "deletionTimestamp", LONG_AGO);
         let claim = with_metadata(claim, "finalizers", ["kubernetes.io/pvc-protection"]);
-        server.cache::<PersistentVolumeClaim>(json!([claim]));
+        let path = "/api/v1/namespaces/n/persistentvolumeclaims";
+        server.store::<PersistentVolumeClaim>(path, &claim);
         server.cache::<Pod>(json!([]));
         server.on(LIST_PODS, &[response]);
         tokio::spawn(protection::claims::run(server.context.clone()));
