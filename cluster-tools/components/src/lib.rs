@@ -27,19 +27,20 @@ const BLOCKING_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The logging and thread settings of a Kubernetes component that is about to start.
 #[derive(Debug)]
-pub(crate) struct Component {
+pub struct Component {
     /// The name of the component's threads.
     name: &'static str,
     format: LogFormat,
     level: &'static str,
-    pub(crate) flags: BTreeMap<&'static str, String>,
+    /// The given flags, for the diagnostic pages.
+    pub flags: BTreeMap<&'static str, String>,
     /// Warnings about the component's flags, which are logged at startup.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl Component {
     /// Reads the flags that all components share. *Errors*: a message for the user.
-    pub fn read(name: &'static str, given: GivenFlags) -> Result<Self> {
+    pub(crate) fn read(name: &'static str, given: GivenFlags) -> Result<Self> {
         let format = match given.last("logging-format") {
             Some("json") => LogFormat::Json,
             None | Some("text") => LogFormat::Console,
@@ -55,7 +56,7 @@ impl Component {
     }
 
     /// Starts logging and a runtime, and runs `work` to completion.
-    pub fn run(self, work: impl Future<Output = Result<()>>) -> Result<()> {
+    pub(crate) fn run(self, work: impl Future<Output = Result<()>>) -> Result<()> {
         logging::start(self.level, self.format, &["stderr".to_owned()])?;
         for warning in &self.warnings {
             tracing::warn!("{warning}");

@@ -11,7 +11,7 @@ use super::data_dir::{self, DataDir};
 
 /// For a new member, rejects flags with which it could neither bootstrap nor join a cluster, before
 /// any file is created. Members discovered through DNS are stored in `config`.
-pub async fn check(config: &mut ServerConfig) -> Result<()> {
+pub(crate) async fn check(config: &mut ServerConfig) -> Result<()> {
     if !data_dir::has_member_data(&config.data_dir) {
         server::discover_by_domain(config, dns::find_servers).await?;
         server::check_founding(config).await?;

@@ -19,7 +19,7 @@ pub(crate) struct Peers {
 impl Peers {
     /// Starts serving peer requests. By this point the consensus layer has checked with the peers
     /// that no other member has this member's ID.
-    pub fn serve(
+    pub(crate) fn serve(
         member: &Member,
         ports: Vec<ReservedAddress>,
         tls: Option<&Arc<TlsSide>>,
@@ -44,7 +44,7 @@ impl Peers {
     }
 
     /// Closes the listener and its connections.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         drop(self.stop);
         // A join error is ignored, because the consensus runtime and its task may already be gone.
         drop(self.serving.await);

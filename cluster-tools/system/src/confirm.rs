@@ -7,14 +7,15 @@ use clap::Args;
 
 use crate::help;
 
+#[expect(missing_docs, reason = "clap would print a doc comment")]
 #[derive(Debug, Clone, Copy, Args)]
 pub struct ConfirmFlags {
     /// Carry out the plan without asking
     #[arg(long, short)]
-    pub(crate) yes: bool,
+    pub yes: bool,
     /// Run the checks and print the plan, but change nothing
     #[arg(long)]
-    pub(crate) dry_run: bool,
+    pub dry_run: bool,
 }
 
 impl ConfirmFlags {

@@ -22,12 +22,15 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone, Copy)]
 pub struct Unit {
     pub(crate) name: &'static str,
-    pub(crate) data_dir: &'static str,
+    /// The folder in which the unit keeps its data.
+    pub data_dir: &'static str,
 }
 
 impl Unit {
+    /// The unit of a server.
     pub const CLUSTER: Self =
         Self { name: "engram-cluster.service", data_dir: "/var/lib/engram/cluster" };
+    /// The unit of a worker.
     pub const NODE: Self = Self { name: "engram-node.service", data_dir: "/var/lib/engram/worker" };
 
     /// Returns whether this command can use the unit to run the data in `data_dir`. A command that

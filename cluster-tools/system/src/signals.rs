@@ -111,6 +111,7 @@ impl ShutdownSignals {
 
 const INTERRUPT: &str = "interrupt";
 
+/// Records that the process is about to restart itself.
 pub fn mark_restarting() {
     IS_RESTARTING.store(true, Ordering::SeqCst);
 }

@@ -45,7 +45,7 @@ pub(crate) const ACCESS_FLAGS: &[Flag] = &[
 
 /// Reads the flags for authentication and authorization into `options`. *Errors*: a message for the
 /// user.
-pub fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     options.anonymous = given.is_on("anonymous-auth", true);
     options.authentication = oidc_flags::read(given)?;
     if let Some(kubeconfig) = given.existing_file("authentication-token-webhook-config-file")? {

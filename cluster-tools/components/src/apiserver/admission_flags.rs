@@ -30,7 +30,7 @@ const HARMLESS_PLUGINS: [&str; 5] = [
 /// Reads the admission flags into `options`.
 ///
 /// *Errors*: a file is invalid, or a plugin or setting would not take effect and is not waived.
-pub fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
+pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
     let admission = &mut options.admission;
     admission.disabled = given.list("disable-admission-plugins");
     for flag in ["enable-admission-plugins", "admission-control"] {

@@ -51,7 +51,7 @@ pub(crate) const AUDIT_FLAGS: &[Flag] = &[
 const MEGABYTE: u64 = 1024 * 1024;
 
 /// Opens the audit log that the flags describe. *Errors*: a message for the user.
-pub fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>> {
+pub(crate) fn open(given: &mut GivenFlags) -> Result<Option<Arc<AuditLog>>> {
     for (name, only) in [
         ("audit-log-format", "json"),
         ("audit-log-version", "audit.k8s.io/v1"),

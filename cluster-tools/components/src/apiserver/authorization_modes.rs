@@ -11,7 +11,7 @@ use apiserver::serve::AuthorizationMode;
 ///
 /// *Errors*: all problems in one message, with kube-apiserver's wording where it has the same
 /// check.
-pub fn read(values: &[String], policy_file: Option<&str>) -> Result<Vec<AuthorizationMode>> {
+pub(crate) fn read(values: &[String], policy_file: Option<&str>) -> Result<Vec<AuthorizationMode>> {
     // Compat: an empty value is an empty list, but an empty element of a list is an invalid mode.
     let given = values.iter().filter(|value| !value.is_empty());
     let names: Vec<&str> = given.flat_map(|value| value.split(',')).collect();

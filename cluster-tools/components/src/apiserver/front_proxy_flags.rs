@@ -45,7 +45,7 @@ pub(crate) const FRONT_PROXY_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the front proxy options from the flags. *Errors*: a message for the user.
-pub fn read(given: &GivenFlags) -> Result<FrontProxyOptions> {
+pub(crate) fn read(given: &GivenFlags) -> Result<FrontProxyOptions> {
     let client = match (
         given.existing_file("proxy-client-cert-file")?,
         given.existing_file("proxy-client-key-file")?,

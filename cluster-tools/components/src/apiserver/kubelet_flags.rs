@@ -28,7 +28,7 @@ pub(crate) const KUBELET_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the kubelet connection options from the flags. *Errors*: a message for the user.
-pub fn read(given: &GivenFlags) -> Result<KubeletOptions> {
+pub(crate) fn read(given: &GivenFlags) -> Result<KubeletOptions> {
     let client = match (
         given.existing_file("kubelet-client-certificate")?,
         given.existing_file("kubelet-client-key")?,

@@ -42,9 +42,12 @@ const USAGE: &str = "Usage: engram apiserver --etcd-servers=http://127.0.0.1:237
 /// The parsed configuration of the API server and of its connection to the store.
 #[derive(Debug)]
 pub struct ApiServerSetup {
-    pub(crate) options: Options,
-    pub(crate) store: StoreSetup,
-    pub(crate) component: Component,
+    /// The configuration of the API server.
+    pub options: Options,
+    /// The connection to the store.
+    pub store: StoreSetup,
+    /// The logging and thread settings.
+    pub component: Component,
 }
 
 /// Runs `engram apiserver` until a signal stops it.
@@ -81,6 +84,7 @@ pub fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 impl ApiServerSetup {
+    /// Parses kube-apiserver's flags.
     pub fn read(args: &[String]) -> Result<Self> {
         let mut given = GivenFlags::read(args, &TABLES)?;
         unenforced::check(&mut given)?;

@@ -31,7 +31,7 @@ pub(crate) const OIDC_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the flags for OpenID Connect. *Errors*: a message for the user.
-pub fn read(given: &GivenFlags) -> Result<Option<AuthenticationSource>> {
+pub(crate) fn read(given: &GivenFlags) -> Result<Option<AuthenticationSource>> {
     let is_given = |flag: &Flag| flag.name.starts_with("oidc-") && given.last(flag.name).is_some();
     match (given.existing_file("authentication-config")?, OIDC_FLAGS.iter().any(is_given)) {
         (None, false) => Ok(None),

@@ -25,7 +25,7 @@ const OTHER_KEYS: [(&str, &str); 2] =
 
 /// The settings for the connections to the stores.
 #[derive(Debug)]
-pub(crate) struct StoreSetup {
+pub struct StoreSetup {
     pub(super) endpoints: Vec<String>,
     /// The endpoints for the resources that are in another store, by key prefix.
     overrides: BTreeMap<String, Vec<String>>,

@@ -50,7 +50,7 @@ pub(crate) const TOKEN_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the token flags into `options`. *Errors*: a message for the user.
-pub fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
+pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
     options.tokens = TokenOptions {
         issuers: given.all("service-account-issuer").to_vec(),
         audiences: given.list("api-audiences"),

@@ -13,6 +13,7 @@ use system::machine::ThisMachine;
 /// How far the revision is raised if the clock is behind it. *Source*: etcd's recovery guide.
 const REVISION_BUMP: i64 = 1_000_000_000;
 
+#[expect(missing_docs, reason = "clap would print a doc comment")]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub struct PointFlags {
     /// The time in the archive, as in "10 minutes ago" or 2026-01-31T14:05:00+01:00 [default: the
@@ -24,13 +25,14 @@ pub struct PointFlags {
     revision: Option<i64>,
     /// The timeline, if several have that point
     #[arg(long, value_name = "NAME")]
-    pub(crate) timeline: Option<String>,
+    pub timeline: Option<String>,
     /// The file with the private key of an encrypted archive
     #[arg(long, value_name = "FILE")]
-    pub(crate) key_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
 }
 
 impl PointFlags {
+    /// Returns the selected point.
     pub fn target(&self) -> Target {
         self.at.map(Target::Time).or(self.revision.map(Target::Revision)).unwrap_or(Target::Latest)
     }
@@ -77,6 +79,7 @@ pub fn fetch(archive: &Archive, timeline: &Timeline, target: Target) -> Result<P
     Ok(state)
 }
 
+/// Returns the highest revision that any of the timelines has reached.
 pub fn highest_revision(timelines: &[Timeline]) -> i64 {
     timelines.iter().map(|timeline| timeline.end.revision).max().unwrap_or(0)
 }

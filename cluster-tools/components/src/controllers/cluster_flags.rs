@@ -61,7 +61,7 @@ pub(crate) const CLUSTER_FLAGS: &[Flag] = &[
 ];
 
 /// Reads the flags of this table into `options`. *Errors*: a message for the user.
-pub fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     if given.is_on("allocate-node-cidrs", false)
         && options.controllers.contains("node-ipam-controller")
     {

@@ -42,7 +42,11 @@ pub(crate) const ELECTION_FLAGS: &[Flag] = &[
 ];
 
 /// Returns the elections that the process must win, in order. *Errors*: a message for the user.
-pub fn read(given: &mut GivenFlags, invoked_as: CalledAs, identity: &str) -> Result<Vec<Election>> {
+pub(crate) fn read(
+    given: &mut GivenFlags,
+    invoked_as: CalledAs,
+    identity: &str,
+) -> Result<Vec<Election>> {
     if !given.is_on("leader-elect", true) {
         return Ok(Vec::new());
     }

@@ -115,14 +115,19 @@ pub enum CalledAs {
     Scheduler,
 }
 
+/// The parsed flags of the controllers or the scheduler.
 #[derive(Debug)]
 pub struct ControllersSetup {
-    pub(crate) options: Options,
-    pub(crate) connection: ApiServerConnection,
+    /// The configuration of the controllers.
+    pub options: Options,
+    /// How the controllers reach the API server.
+    pub connection: ApiServerConnection,
     own_accounts: bool,
-    pub(crate) shutdown_timeout: Duration,
+    /// How long the controllers may take to stop.
+    pub shutdown_timeout: Duration,
     serving: HealthSettings,
-    pub(crate) component: Component,
+    /// The logging and thread settings.
+    pub component: Component,
 }
 
 /// Runs `engram controllers` until a signal stops it.
@@ -191,6 +196,7 @@ fn list_certificates(options: &Options, serving: &HealthSettings) -> Certificate
 }
 
 impl ControllersSetup {
+    /// Parses the flags of the program whose name the binary was invoked under.
     pub fn read(args: &[String], invoked_as: CalledAs) -> Result<Self> {
         let mut options = Options::default();
         let mut given = match invoked_as {

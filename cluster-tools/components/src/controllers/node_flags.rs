@@ -58,7 +58,7 @@ pub(crate) fn read_node_lifecycle_settings(given: &GivenFlags) -> Result<NodeLif
     Ok(settings)
 }
 
-pub fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>> {
+pub(crate) fn duration(given: &GivenFlags, name: &str) -> Result<Option<Duration>> {
     let Some(text) = given.last(name) else { return Ok(None) };
     let duration = duration::parse_unsigned(text).ok().map(Some);
     duration.ok_or_else(|| {

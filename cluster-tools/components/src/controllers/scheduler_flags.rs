@@ -41,7 +41,7 @@ const ELECTION_FIELDS: &[(&str, &str)] = &[
 
 /// Reads kube-scheduler's command line into `options`. Returns its flags together with the flags
 /// that the configuration file implies. *Errors*: a message for the user.
-pub fn read(args: &[String], options: &mut Options) -> Result<GivenFlags> {
+pub(crate) fn read(args: &[String], options: &mut Options) -> Result<GivenFlags> {
     let mut given = GivenFlags::read(args, &SCHEDULER_TABLES)?;
     options.controllers = ["scheduler"].into();
     let config = &mut options.scheduler;

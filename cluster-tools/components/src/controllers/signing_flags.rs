@@ -47,7 +47,7 @@ const SIGNERS_WITH_OWN_CA: [(&str, &str); 3] = [
 ];
 
 /// Reads the signing flags into `options`. *Errors*: a message for the user.
-pub fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     if let Some(path) = given.non_empty("service-account-private-key-file").map(PathBuf::from) {
         let key = Reloading::new(move |reader| reader.read_signing_key(&path));
         options.token_key = Some(key?);

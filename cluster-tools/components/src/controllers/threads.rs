@@ -19,7 +19,7 @@ const COMPUTING_FACTOR: u32 = 15;
 
 /// A runtime that can safely be dropped inside an async task, which happens when Ctrl-C interrupts
 /// the startup or the shutdown.
-pub struct NestedRuntime(pub(crate) Option<Runtime>);
+pub struct NestedRuntime(pub Option<Runtime>);
 
 impl Drop for NestedRuntime {
     fn drop(&mut self) {

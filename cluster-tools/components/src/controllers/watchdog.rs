@@ -48,6 +48,7 @@ struct RestartLimits {
 }
 
 impl Watchdog {
+    /// Returns the health of the running controllers.
     pub fn health(&self) -> Health {
         self.0.borrow().health.clone()
     }

@@ -41,7 +41,7 @@ worker_flags! {
 }
 
 /// Reads the flags of this table into `options`. *Errors*: a message for the user.
-pub fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
+pub(crate) fn read(given: &GivenFlags, options: &mut Options) -> Result<()> {
     for (flag, controller) in CONTROLLER_OF_FLAG {
         let workers = given.parsed(flag)?.unwrap_or(options.workers_of(controller));
         options.workers_by_controller.insert(controller, workers.clamp(1, WORKERS_MAX));

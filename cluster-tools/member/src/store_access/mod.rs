@@ -32,7 +32,8 @@ pub struct OwnerFilter {
 }
 
 impl OwnerFilter {
-    pub fn new() -> Self {
+    /// Admits root, the user of this process, and the user who started it with sudo.
+    pub fn for_this_user() -> Self {
         let sudoer = std::env::var("SUDO_UID").ok().filter(|_| geteuid().is_root());
         let sudoer = sudoer.and_then(|uid| uid.parse().ok());
         Self { uids: [0, geteuid().as_raw()].into_iter().chain(sudoer).collect() }

@@ -127,7 +127,7 @@ static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
 
 /// The queues of a process that serves requests, and therefore never writes to standard error or
 /// standard output directly.
-pub(crate) struct Outputs {
+pub struct Outputs {
     stderr: Arc<OutputQueue>,
     stdout: Arc<OutputQueue>,
     /// The queues that get each log line, which may include the two above.
