@@ -1,12 +1,16 @@
 //! Allocates free loopback ports for the servers that tests start.
 //!
-//! Invariants: a process never allocates a port twice. No port is in Linux's ephemeral range (from
-//! 32768), where an outgoing connection could take it before the server listens. Probing a port
+//! Invariants: a process never allocates a port twice, nor one that another running process has
+//! allocated. No port is in Linux's ephemeral range (from 32768),
+//! where an outgoing connection could take it before the server listens. Probing a port
 //! never listens on it, because a program that another thread spawns at that moment would inherit
 //! the listener while it starts.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{self as unix, UnixDatagram};
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -17,11 +21,8 @@ use socket2::{Domain, Socket, Type};
 /// NodePort range.
 const FIRST: u16 = 10_000;
 const COUNT: u16 = 20_000;
-/// With `0` or `1` in this variable a process uses only that half of the ports, so that two suites
-/// can run at the same time.
-pub const LANE_VARIABLE: &str = "ENGRAM_TEST_LANE";
-/// The gap between the two halves, for ports that are allocated at an offset from a lower port.
-const GAP: u16 = 1_000;
+/// A process reserves ports in blocks of this size.
+const BLOCK: u16 = 64;
 
 /// Controllers that are started without `--secure-port` take this port whenever it is free.
 const CONTROLLERS_PORT: u16 = 10_257;
@@ -30,6 +31,40 @@ const CONTROLLERS_PORT: u16 = 10_257;
 struct Draws {
     drawn: BTreeSet<u16>,
     next: u16,
+    /// For each reserved block, a socket with the block's name. Like a port, an abstract name is
+    /// unique in its network namespace, and is released however the process ends.
+    blocks: BTreeMap<u16, UnixDatagram>,
+}
+
+impl Draws {
+    fn starting_at(next: u16) -> Self {
+        Self { drawn: [CONTROLLERS_PORT].into(), next, blocks: BTreeMap::new() }
+    }
+
+    fn draw(&mut self, higher: &[u16]) -> Result<u16> {
+        for _ in 0..COUNT {
+            let port = FIRST + self.next;
+            self.next = (self.next + 1) % COUNT;
+            let all: Vec<u16> = [0].iter().chain(higher).map(|more| port + more).collect();
+            if all
+                .iter()
+                .all(|&it| !self.drawn.contains(&it) && self.reserve(it) && is_port_free(it))
+            {
+                self.drawn.extend(all);
+                return Ok(port);
+            }
+        }
+        bail!("none of the ports from {FIRST} on is free")
+    }
+
+    /// Reserves the block of a port. Returns false if another process has it.
+    fn reserve(&mut self, port: u16) -> bool {
+        let Entry::Vacant(block) = self.blocks.entry(port / BLOCK) else { return true };
+        unix::SocketAddr::from_abstract_name(format!("engram-test-ports-{}", block.key()))
+            .and_then(|name| UnixDatagram::bind_addr(&name))
+            .map(|socket| block.insert(socket))
+            .is_ok()
+    }
 }
 
 static DRAWS: Mutex<Option<Draws>> = Mutex::new(None);
@@ -46,24 +81,7 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
 /// *Errors*: no such port is free.
 pub fn free_port_with(higher: &[u16]) -> Result<u16> {
     let mut draws = DRAWS.lock().unwrap_or_else(PoisonError::into_inner);
-    let draws = draws
-        .get_or_insert_with(|| Draws { drawn: [CONTROLLERS_PORT].into(), next: random_offset() });
-    let (first, count) = match std::env::var(LANE_VARIABLE).as_deref() {
-        Ok("0") => (FIRST, COUNT / 2 - GAP),
-        Ok("1") => (FIRST + COUNT / 2, COUNT / 2),
-        _ => (FIRST, COUNT),
-    };
-    for _ in 0..count {
-        let port = first + draws.next % count;
-        draws.next = (draws.next + 1) % count;
-        let all: Vec<u16> = [0].iter().chain(higher).map(|more| port + more).collect();
-        let is_free = |port: &u16| !draws.drawn.contains(port) && is_port_free(*port);
-        if all.iter().all(is_free) {
-            draws.drawn.extend(all);
-            return Ok(port);
-        }
-    }
-    bail!("none of the ports from {first} on is free")
+    draws.get_or_insert_with(|| Draws::starting_at(random_offset())).draw(higher)
 }
 
 /// Returns whether a port is free. The probe binds with `SO_REUSEADDR` and does not listen, so it
@@ -77,7 +95,7 @@ fn is_port_free(port: u16) -> bool {
     bind().is_ok()
 }
 
-/// Returns a pseudo-random starting offset, so that concurrent processes are unlikely to collide.
+/// Returns a pseudo-random starting offset, so that a port is seldom reused soon after its release.
 fn random_offset() -> u16 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let mixed = u64::from(now.subsec_nanos()) ^ (u64::from(std::process::id()) << 20);
@@ -100,6 +118,13 @@ mod tests {
         ports.sort_unstable();
         ports.dedup();
         assert_eq!(ports.len(), 8);
+    }
+
+    #[test]
+    fn two_processes_never_get_the_same_port() {
+        let mut first = Draws::starting_at(0);
+        let port = first.draw(&[]).expect("drawn");
+        assert_ne!(Draws::starting_at(port - FIRST).draw(&[]).expect("drawn"), port);
     }
 
     #[test]
