@@ -77,7 +77,7 @@ async fn an_unreadable_object_blocks_namespace_deletion_until_it_is_deleted() {
     rig.store.put("/registry/configmaps/team/bad", "garbage").await;
     kubectl.until("-n team get configmaps", "/configmaps/team/bad").await;
     kubectl.ok("delete namespace team --wait=false").await;
-    kubectl.until("get namespace team -o yaml", "cannot read").await;
+    kubectl.until("get namespace team -o json", "cannot read").await;
     kubectl.ok("-n team delete configmap bad").await;
     assert_eq!(rig.store.get("/registry/configmaps/team/bad").await, None);
     kubectl.until("get namespace team", "NotFound").await;
