@@ -1,17 +1,20 @@
 //! Writes files atomically, so that they survive a power failure.
 //!
 //! Invariants: a file appears complete, with its final name and mode. On return the file and its
-//! name are durable, unless the folder does not permit a sync. Only a crash leaves a temporary
-//! file, which is named `.NAME.RANDOM`.
+//! name are durable, unless the folder is write-only. Only a crash leaves a temporary file, which
+//! is named `.NAME.engram-RANDOM`, and a later write of that file removes it.
 //!
 //! Must not know: the Raft log and the engine, which reach the disk through their seams.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write as _};
+use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, symlink};
 use std::path::Path;
+use std::time::Duration;
 
 const PRIVATE: u32 = 0o600;
+/// A temporary file of this age is removed. If its writer still runs, that write fails.
+const LEFTOVER_AGE: Duration = Duration::from_hours(1);
 
 /// Creates a folder that only its owner may enter. An existing folder is left unchanged.
 pub fn make_folder(path: &Path) -> io::Result<()> {
@@ -22,7 +25,7 @@ pub fn make_folder(path: &Path) -> io::Result<()> {
 pub fn read_if_present(path: &Path) -> io::Result<Option<String>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -64,19 +67,36 @@ pub fn replace_link(path: &Path, target: &Path) -> io::Result<()> {
 }
 
 /// Renames a file within its folder. The caller has written and synced the file.
+///
+/// A backup may be on a file system that cannot sync folders, so that is no error here.
 pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
-    sync_parent(to)
+    sync_parent(to).or_else(|error| match error.kind() {
+        ErrorKind::PermissionDenied | ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
+        _ => Err(error),
+    })
 }
 
 /// Calls `write` with a temporary name, from which it must move or link a file to `path`.
 fn publish(path: &Path, write: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let file_name = path.file_name().unwrap_or_default().to_string_lossy();
-    let staged = path.with_file_name(format!(".{file_name}.{:x}", rand::random::<u64>()));
+    let prefix = format!(".{file_name}.engram-");
+    remove_leftovers(&path.with_file_name("."), &prefix);
+    let staged = path.with_file_name(format!("{prefix}{:x}", rand::random::<u64>()));
     let written = write(&staged);
     // After a rename the staged file is gone already.
     drop(fs::remove_file(&staged));
     written.and_then(|()| sync_parent(path))
+}
+
+/// Removes the temporary files of crashed writes, which may hold keys. A failure stops no write.
+fn remove_leftovers(folder: &Path, prefix: &str) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let age = || entry.metadata().ok()?.modified().ok()?.elapsed().ok();
+        if entry.file_name().to_string_lossy().starts_with(prefix) && age() > Some(LEFTOVER_AGE) {
+            drop(fs::remove_file(entry.path()));
+        }
+    }
 }
 
 fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
@@ -86,12 +106,10 @@ fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {
-    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
-    let synced = File::open(path.with_file_name(".")).and_then(|folder| folder.sync_all());
-    match synced.as_ref().map_err(io::Error::kind) {
-        // The folder may be write-only, or on a file system that cannot sync folders.
-        Err(PermissionDenied | InvalidInput | Unsupported) => Ok(()),
-        _ => synced,
+    match File::open(path.with_file_name(".")) {
+        // A write-only folder cannot be opened.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        folder => folder?.sync_all(),
     }
 }
 
@@ -109,12 +127,24 @@ mod tests {
         replace_link(&link, Path::new("missing")).unwrap();
         make_folder(&inner).unwrap();
         for taken in [&file, &link, &inner] {
-            assert_eq!(create(taken, "new").unwrap_err().kind(), io::ErrorKind::AlreadyExists);
+            assert_eq!(create(taken, "new").unwrap_err().kind(), ErrorKind::AlreadyExists);
         }
         replace_pair((&file, "new"), (&inner, "new")).unwrap_err();
         replace_link(&inner, &file).unwrap_err();
         assert_eq!(fs::read(&file).unwrap(), b"old");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 3);
+    }
+
+    #[test]
+    fn a_write_removes_only_the_old_leftovers_of_its_own_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let paths = [".key.engram-1", ".key.1", ".key.engram-2"].map(|it| folder.path().join(it));
+        for old in &paths[..2] {
+            File::create(old).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        }
+        File::create(&paths[2]).unwrap();
+        replace(&folder.path().join("key"), "new").unwrap();
+        assert_eq!(paths.map(|it| it.exists()), [false, true, true]);
     }
 
     #[test]
