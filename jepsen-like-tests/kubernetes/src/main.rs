@@ -18,7 +18,7 @@ use engram_kubernetes_harness::record::RecordingMode::{Check, Record, Replay};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
     bench, control_plane, cost, ecosystem, encrypted, extremes, front_end, job_handover, kubectl,
-    record, swap, take_over, walk,
+    page, record, swap, take_over, walk,
 };
 use rig::finish;
 
@@ -162,6 +162,12 @@ enum Suite {
     Extremes(extremes::ExtremesFlags),
     /// Measure the CPU time and memory of large requests.
     Cost(cost::CostFlags),
+    /// Print the documentation page that lists the differences from Kubernetes.
+    Page {
+        /// Print the page of the exceptions that the suites make instead.
+        #[arg(long)]
+        comparisons: bool,
+    },
     /// Compare both API servers on requests that involve webhooks.
     Webhooks {
         /// The seed for the random policies.
@@ -264,10 +270,12 @@ fn main() -> ExitCode {
 
 async fn run(suite: Suite) -> Result<()> {
     let programs = match suite {
+        Suite::Page { comparisons } => return print_page(comparisons),
         Suite::Extremes(_) | Suite::Replay { .. } => Programs::with_peers(&[])?,
         _ => process::find()?,
     };
     match suite {
+        Suite::Page { .. } => Ok(()),
         Suite::Extremes(flags) => extremes::run(&programs, &flags).await,
         Suite::Cost(flags) => cost::run(&programs, &flags).await,
         Suite::Diff { seed, random, manifests, protobuf, only, against } => {
@@ -329,6 +337,12 @@ async fn run(suite: Suite) -> Result<()> {
             run_bad_input(&programs, only.as_deref(), &against).await
         }
     }
+}
+
+/// Prints the page of differences, or the page that describes the comparisons.
+fn print_page(comparisons: bool) -> Result<()> {
+    print!("{}", if comparisons { page::comparisons()? } else { page::differences() });
+    Ok(())
 }
 
 /// Starts kube-apiserver and the API server that is compared with it.

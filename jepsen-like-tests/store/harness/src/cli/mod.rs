@@ -70,6 +70,9 @@ pub(crate) enum Suite {
         /// Run only the parts whose name contains this text.
         #[arg(long)]
         only: Option<String>,
+        /// Print the documentation page that lists the cases, without running them.
+        #[arg(long)]
+        page: bool,
     },
     /// Run the same command lines with `engram ctl` and etcdctl, and compare the output.
     Ctl,

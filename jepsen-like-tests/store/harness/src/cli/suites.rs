@@ -34,7 +34,11 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
             run_clients(&programs, clients::Choice { only, except }).await
         }
         Suite::Auth { seed, requests } => run_auth(&programs, seed, requests).await,
-        Suite::BadInput { scale, only } => {
+        Suite::BadInput { page: true, .. } => {
+            print!("{}", bad_input::page());
+            Ok(())
+        }
+        Suite::BadInput { scale, only, .. } => {
             run_bad_input(&programs, &bad_input::BadInputPlan { scale: scale.max(1), only })
         }
         Suite::Snapshots { seed, keys } => {
