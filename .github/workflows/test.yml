@@ -42,7 +42,8 @@ jobs:
 
       # Each nightly run can add programs, so it saves them under a new key.
       - name: Restore RocksDB and the third-party programs
-        uses: actions/cache@v4
+        id: programs
+        uses: actions/cache/restore@v4
         with:
           path: |
             ~/.cache/engram/*
@@ -84,11 +85,23 @@ jobs:
         env:
           PART: ${{ inputs.part }}
         run: |
+          trap 'sudo chown -R "$USER" ~/.cache/engram ~/.cargo' EXIT
           target=(test)
           [ -z "$PART" ] || target=(long "PART=$PART")
           [ "$GITHUB_EVENT_NAME" != schedule ] || target=(long MINUTES=120)
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make "${target[@]}"
-          sudo chown -R "$USER" ~/.cache/engram ~/.cargo
+
+      # The programs take long to build, so they are kept after a failure too.
+      - name: Save RocksDB and the third-party programs
+        if: always() && steps.programs.outputs.cache-hit != 'true'
+        uses: actions/cache/save@v4
+        with:
+          path: |
+            ~/.cache/engram/*
+            !~/.cache/engram/target
+            !~/.cache/engram/source*
+            !~/.cache/engram/last-passes.json
+          key: ${{ steps.programs.outputs.cache-primary-key }}
 
       # A suite that fails must not make the next run repeat those that passed.
       - name: Save the times at which the suites last passed
