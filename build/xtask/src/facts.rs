@@ -15,6 +15,13 @@ const FACTS: [(&str, &[&str]); 2] = [
     ("objects/schema/facts/roles-1.37", &["roles"]),
 ];
 
+/// Returns whether the generator, which pins the modules that it reads, has uncommitted changes.
+pub(crate) fn has_edited_generator(root: &Path) -> bool {
+    let mut git = Command::new("git");
+    let status = git.args(["status", "--porcelain", GENERATOR]).current_dir(root).output();
+    status.is_ok_and(|status| !status.stdout.is_empty())
+}
+
 /// Runs the generator for each fact file, and writes its output if it succeeds.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     for (file, arguments) in FACTS {

@@ -18,15 +18,15 @@ use std::process::ExitCode;
 const USAGE: &str = "\
 cargo xtask <command>
 
-  tidy            dependencies, owners, limits, forbidden calls, documents
+  tidy            layers, seams, limits, documents
   check           formatting, tidy, clippy, and the tests that need only the build
   test            `check`, all other Rust tests, and a sample of the suites
   long [--fresh] [--minutes=N] [PART...]
                   everything, or suites by part number or name; `long list` lists them
   release-check [PART...]
                   the suites of a release, on ENGRAM_BIN and ENGRAM_DIST
-  fix             formatting, automatic lint fixes, generated documents
-  generate        regenerate the generated parts of the documents
+  fix             formatting, automatic lint fixes, generated files
+  generate        regenerate the generated files
   facts           regenerate the Kubernetes fact files; needs Go
   wrap [FOLDER]   wrap the comments that are too wide
   readme [PAGE]   run the command blocks of the documents against bin/engram

@@ -1,7 +1,8 @@
 //! The stages of `make check`, `make test`, `make long` and `make release-check`, in order.
 //!
-//! Invariants: a stage that fails does not keep the next from running, unless it is the build or a
-//! check of the source; a suite that does not run has a row in the report, with the reason.
+//! Invariants: a stage that fails does not keep the next from running, unless it is the build, or a
+//! check of the source or of generated files; a suite that does not run has a row in the report,
+//! with the reason.
 
 mod cargo_tests;
 mod checks;
@@ -20,7 +21,7 @@ use std::time::{Instant, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 
-use cargo_tests::TestGroup;
+use cargo_tests::{ALL, GENERATED, IN_PROCESS};
 use needs::{Availability, Provider};
 use progress::Progress;
 use report::StageReport;
@@ -29,13 +30,10 @@ use run::{Stage, StageOutcome, run_program};
 use suite::Suite;
 use suites::SUITES;
 
-const TEST_GROUPS: [TestGroup; 3] =
-    [TestGroup::InProcess, TestGroup::Documentation, TestGroup::Binary];
-
 /// The test tier, which determines how much is tested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tier {
-    /// `make check`: no third-party program, and no suite.
+    /// `make check`: no suite, and no test that needs a third-party program.
     Check,
     /// `make test`: a sample of each suite whose programs are quick to get.
     Test,
@@ -50,7 +48,7 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
     let mut report = StageReport::start();
     let mut provider = Provider::new(root, Tier::Check)?;
     if checks::source(root, &mut report) {
-        report.add(TestGroup::InProcess.name(), TestGroup::InProcess.run(root, &mut provider));
+        report.add(IN_PROCESS.name, IN_PROCESS.run(root, &mut provider));
     }
     Ok(report.print())
 }
@@ -67,15 +65,18 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
         let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
         Ok(run_program(root, "cargo", &tests)? && build_suites(root, "dev")?)
     });
+    if is_built {
+        report.add(GENERATED.name, GENERATED.run(root, &mut provider));
+    }
+    if report.has_failed() {
+        return Ok(report.print());
+    }
     // Timing-sensitive tests need the CPUs, so they start only after the builds have ended.
     println!("waiting for the third-party programs");
     prefetch.wait().context("waiting for build/fetch.sh")?;
-    if !is_built {
-        return Ok(report.print());
-    }
-    for group in TEST_GROUPS {
-        report.add(group.name(), group.run(root, &mut provider));
-    }
+    report.add(ALL.name, ALL.run(root, &mut provider));
+    let documentation = cargo_tests::documentation_stage();
+    report.add(documentation.name, run::run_counted(root, &documentation));
     let (mut paired, mut alone, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
     for suite in SUITES {
         match prepare(root, suite, Tier::Test, &mut provider) {
@@ -124,8 +125,8 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
     let mut passes = LastPasses::load(cache.join("last-passes.json"));
     passes.sort(&mut suites);
     let is_whole = selectors.is_empty() && budget.is_none();
-    let groups = if is_whole { &TEST_GROUPS[..] } else { &[] };
-    let mut names: Vec<&str> = groups.iter().map(|group| group.name()).collect();
+    let groups = if is_whole { &[GENERATED, ALL][..] } else { &[] };
+    let mut names: Vec<&str> = groups.iter().map(|group| group.name).collect();
     names.extend(suites.iter().map(|suite| suite.name));
     let mut report = StageReport::start();
     let mut provider = Provider::new(root, Tier::Long)?;
@@ -138,11 +139,13 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
             return Ok(report.print());
         }
         report.check("rustdoc", || checks::rustdoc(root));
+        let documentation = cargo_tests::documentation_stage();
+        report.add(documentation.name, run::run_counted(root, &documentation));
     }
     if report.check("build", || build_suites(root, "quick")) {
         for group in groups {
             let run = || group.run(root, &mut provider);
-            report.add(group.name(), progress.resume(group.name(), run));
+            report.add(group.name, progress.resume(group.name, run));
         }
         let started = Instant::now();
         for suite in suites {
@@ -219,37 +222,26 @@ fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
 }
 
-/// Applies the automatic fixes: clippy, rustfmt, generated documents and comment wrapping.
+/// Applies the automatic fixes: clippy, rustfmt, comment wrapping and generated files.
 pub(crate) fn fix(root: &Path) -> Result<bool> {
     let clippy =
         ["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];
     let linted = run_program(root, "cargo", &clippy)?;
     let formatted = run_program(root, "cargo", &["fmt", "--all"])?;
-    Ok(generate(root)? && wrap(root, &[])? && linted && formatted)
+    // Order: the source is final before `generate` builds it, so that the tests reuse that build.
+    Ok(wrap(root, &[])? && generate(root)? && linted && formatted)
 }
 
-/// The pages that are generated from a crate's tables. Each entry has the page, the package, and
-/// the example program that prints the page.
-const GENERATED_PAGES: [(&str, &str, &str); 3] = [
-    ("docs/compatibility/etcd.md", "engram-server", "etcd_page"),
-    ("docs/compatibility/flags.md", "engram-server", "flags_page"),
-    ("docs/reference/ctl.md", "engram-cluster-tools", "ctl_page"),
-];
-
-/// Regenerates the generated parts of the documentation.
+/// Regenerates the generated files.
 pub(crate) fn generate(root: &Path) -> Result<bool> {
-    for (page, package, example) in GENERATED_PAGES {
-        let arguments = ["run", "--quiet", "--locked", "-p", package, "--example", example];
-        let text = run::capture_output(root, "cargo", &arguments)?;
-        if std::fs::read(root.join(page)).ok().as_ref() != Some(&text) {
-            std::fs::write(root.join(page), text).with_context(|| page.to_owned())?;
-            println!("wrote {page}");
-        }
+    if crate::facts::has_edited_generator(root) {
+        crate::facts::run(root)?;
     }
     for page in crate::tidy::documents::write(root)? {
         println!("wrote {page}");
     }
-    Ok(true)
+    let tests = ["test", "--workspace", "--tests", "--quiet", "--no-fail-fast", "generated_page_"];
+    run::run_with_env(root, "cargo", &tests, "ENGRAM_WRITE_PAGES", "1")
 }
 
 /// Wraps the comments that are too wide, in a folder or everywhere.
@@ -278,22 +270,35 @@ pub(crate) fn planted(root: &Path, rest: &[String]) -> Result<bool> {
 /// Runs crash rounds against a cluster of real processes.
 pub(crate) fn jepsen(root: &Path, rest: &[String]) -> Result<bool> {
     let rounds = rest.first().map_or("30", String::as_str);
-    ensure!(build_suites(root, "quick")?, "the build failed");
-    let harness = root.join("bin/engram-harness").display().to_string();
-    run_program(root, &harness, &["rounds", "--rounds", rounds])
+    run_harness_on_store(root, &["rounds", "--rounds", rounds], "quick")
 }
 
-/// Benchmarks Engram against etcd, and its control plane against kube-apiserver.
+/// Returns the Cargo profile that `ENGRAM_BUILD` selects, or the default.
+fn profile_or(default: &str) -> String {
+    std::env::var("ENGRAM_BUILD").unwrap_or_else(|_| default.to_owned())
+}
+
+/// Builds the binary without Kubernetes, and runs the harness on it, or on `ENGRAM_BIN`.
+fn run_harness_on_store(root: &Path, arguments: &[&str], default_profile: &str) -> Result<bool> {
+    let profile = profile_or(default_profile);
+    ensure!(run::step(root, "build/binary.sh", &[&profile, "--store"])?, "the build failed");
+    let binary = std::env::var("ENGRAM_BIN").unwrap_or_else(|_| "bin/store/engram".to_owned());
+    let harness = root.join("bin/engram-harness").display().to_string();
+    run::run_with_env(root, &harness, arguments, "ENGRAM_BIN", &binary)
+}
+
+/// Benchmarks Engram against etcd and, without arguments, its control plane against kube-apiserver.
 pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
-    ensure!(build_suites(root, "release")?, "the build failed");
-    let program = |name| root.join("bin").join(name).display().to_string();
     let mut arguments = vec!["bench", "--fail-if-behind"];
-    arguments.extend(rest.iter().map(String::as_str));
+    if !rest.is_empty() {
+        arguments.extend(rest.iter().map(String::as_str));
+        return run_harness_on_store(root, &arguments, "measure");
+    }
+    ensure!(build_suites(root, &profile_or("release"))?, "the build failed");
+    let program = |name| root.join("bin").join(name).display().to_string();
     let stored = run_program(root, &program("engram-harness"), &arguments)?;
-    // Arguments apply only to the store benchmark, so the Kubernetes benchmarks are skipped if any
-    // are given.
     let table = |name| run_program(root, &program("engram-kubernetes"), &[name]);
-    Ok(stored && (!rest.is_empty() || (table("bench")? && table("bench-controllers")?)))
+    Ok(stored && table("bench")? && table("bench-controllers")?)
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Runs Rust tests, including each test marked `#[ignore = "needs …"]` whose needs are met.
+//! Runs Rust tests in nextest's queue, including each test marked `#[ignore = "needs …"]` whose
+//! needs are met.
 //!
 //! Invariant: every test is counted once, as passed, failed or not run.
 
@@ -6,114 +7,98 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 
 use super::needs::{Availability, Provider};
 use super::run::{self, Stage, StageOutcome};
 
-/// The test target that starts Engram's binary. `make check` leaves it out.
-const BINARY_TESTS: &str = "binary";
-/// The minimum number of test threads. Tests of the binary mostly wait for timers, so two threads
-/// would leave the machine idle.
-const THREADS_MIN: usize = 4;
-const TIME_LIMIT: Duration = Duration::from_mins(40);
+/// The script that runs nextest on the workspace.
+const NEXTEST: &str = "build/nextest.sh";
+const TIME_LIMIT: Duration = Duration::from_mins(45);
 
-/// A set of test targets with its own row in the report.
-#[derive(Clone, Copy)]
-pub(crate) enum TestGroup {
-    /// Unit tests, and integration tests that do not start Engram's binary.
-    InProcess,
-    /// The examples in documentation comments.
-    Documentation,
-    /// The tests that start Engram's binary.
-    Binary,
+/// A set of tests with its own row in the report.
+pub(crate) struct TestGroup {
+    /// The name in the report.
+    pub(crate) name: &'static str,
+    /// The filter expression of nextest that selects the tests.
+    filter: &'static str,
+}
+
+/// The tests that compare generated files with their sources.
+pub(crate) const GENERATED: TestGroup =
+    TestGroup { name: "generated files", filter: "test(generated_page_)" };
+/// All other tests.
+pub(crate) const ALL: TestGroup =
+    TestGroup { name: "Rust tests", filter: "not test(generated_page_)" };
+/// The tests of `make check`, which do not start Engram's binary.
+pub(crate) const IN_PROCESS: TestGroup =
+    TestGroup { name: "unit and in-process tests", filter: "not binary_id(engram::binary)" };
+
+/// A test that is marked `#[ignore = "needs …"]`.
+struct ConditionalTest {
+    /// The filter expression that selects only this test.
+    filter: String,
+    needs: String,
 }
 
 impl TestGroup {
-    /// Returns the name in the report.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::InProcess => "unit and in-process tests",
-            Self::Documentation => "documentation tests",
-            Self::Binary => "tests of the binary",
-        }
-    }
-
     /// Builds and runs the group.
-    pub(crate) fn run(self, root: &Path, provider: &mut Provider) -> Result<StageOutcome> {
-        let mut cargo = vec!["test", "--workspace", "--locked", "--no-fail-fast"];
-        let targets = self.targets(root)?;
-        cargo.extend(targets.iter().map(String::as_str));
-        let conditional = match self {
-            Self::Documentation => Vec::new(),
-            Self::InProcess | Self::Binary => list_conditional_tests(root, &cargo)?,
-        };
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let threads = format!("--test-threads={}", processors.max(THREADS_MIN));
-        cargo.extend(["--", &threads]);
-        if !conditional.is_empty() {
-            cargo.extend(["--include-ignored", "--exact"]);
-        }
+    pub(crate) fn run(&self, root: &Path, provider: &mut Provider) -> Result<StageOutcome> {
         let mut skipped = StageOutcome::default();
-        for (name, needs) in &conditional {
-            match provider.provide(needs) {
+        let mut filter = format!("({})", self.filter);
+        for test in self.list_conditional_tests(root)? {
+            match provider.provide(&test.needs) {
                 Availability::Present => continue,
                 Availability::Missing(reason) => skipped.not_run.push(reason),
                 Availability::Failed(reason) => skipped.fail(reason),
             }
-            cargo.extend(["--skip", name]);
+            filter += &format!(" - ({})", test.filter);
         }
-        let mut stage = Stage::new(self.name(), Path::new("cargo"), &cargo);
+        let arguments = ["run", "--run-ignored=all", "-E", &filter];
+        let mut stage = Stage::new(self.name, &root.join(NEXTEST), &arguments);
         stage.limit = TIME_LIMIT;
         let mut outcome = run::run_counted(root, &stage)?;
-        // `--skip` also hides a test of the same name in another crate.
-        let skipped_count = skipped.not_run.len() as u64 + skipped.count.failed;
-        if outcome.count.failed == 0 && outcome.count.filtered_out != skipped_count {
-            outcome.fail("a skipped test has the same name as another test".to_owned());
-        }
         outcome.count += skipped.count;
         outcome.not_run.extend(skipped.not_run);
         outcome.failures.extend(skipped.failures);
         Ok(outcome)
     }
 
-    /// Returns cargo's flags that select the group.
-    fn targets(self, root: &Path) -> Result<Vec<String>> {
-        match self {
-            Self::Documentation => return Ok(vec!["--doc".to_owned()]),
-            Self::Binary => return Ok(vec![format!("--test={BINARY_TESTS}")]),
-            Self::InProcess => {}
+    /// Builds the tests, and returns the ignored tests of the group.
+    fn list_conditional_tests(&self, root: &Path) -> Result<Vec<ConditionalTest>> {
+        let nextest = root.join(NEXTEST).display().to_string();
+        let arguments = ["list", "--message-format=json", "--run-ignored=only", "-E", self.filter];
+        let list: Value =
+            serde_json::from_slice(&run::capture_output(root, &nextest, &arguments)?)?;
+        let mut tests = Vec::new();
+        for (id, executable) in list["rust-suites"].as_object().context("nextest lists nothing")? {
+            let cases = executable["testcases"].as_object().into_iter().flatten();
+            let selected = cases.filter(|(_, case)| case["filter-match"]["status"] == "matches");
+            let names: Vec<&str> = selected.map(|(name, _)| name.as_str()).collect();
+            if names.is_empty() {
+                continue;
+            }
+            // Only libtest knows the reason, and prints it when an ignored test is selected.
+            let path = executable["binary-path"].as_str().context("nextest names no executable")?;
+            let arguments = [&["--format=pretty", "--exact"], &names[..]].concat();
+            let output = String::from_utf8(run::capture_output(root, path, &arguments)?)?;
+            let reasons: Vec<_> = output.lines().filter_map(parse_conditional_test).collect();
+            ensure!(reasons.len() == names.len(), "an ignored test of {id} lacks \"needs …\"");
+            tests.extend(reasons.into_iter().map(|(name, needs)| ConditionalTest {
+                filter: format!("binary_id(={id}) & test(={name})"),
+                needs,
+            }));
         }
-        let json =
-            run::capture_output(root, "cargo", &["metadata", "--no-deps", "--format-version=1"])?;
-        let metadata: serde_json::Value = serde_json::from_slice(&json)?;
-        let packages = metadata["packages"].as_array().context("cargo lists no packages")?;
-        let targets = packages.iter().filter_map(|package| package["targets"].as_array()).flatten();
-        let tests = targets.filter(|it| it["test"] == true && it["name"] != BINARY_TESTS);
-        let flags = tests.filter_map(|it| {
-            let kind = it["kind"][0].as_str().filter(|kind| ["test", "example"].contains(kind))?;
-            Some(format!("--{kind}={}", it["name"].as_str()?))
-        });
-        Ok(["--lib", "--bins"].map(str::to_owned).into_iter().chain(flags).collect())
+        Ok(tests)
     }
 }
 
-/// Builds the tests, and returns the name and the needs of each ignored test.
-fn list_conditional_tests(root: &Path, cargo: &[&str]) -> Result<Vec<(String, String)>> {
-    let libtest = |flags: &[&str]| {
-        let output =
-            run::capture_output(root, "cargo", &[cargo, &["--quiet", "--"], flags].concat())?;
-        anyhow::Ok(String::from_utf8_lossy(&output).into_owned())
-    };
-    let list = libtest(&["--list", "--ignored"])?;
-    let names: Vec<&str> = list.lines().filter_map(|line| line.strip_suffix(": test")).collect();
-    if names.is_empty() {
-        return Ok(Vec::new());
-    }
-    // libtest prints the reason only when an ignored test is selected.
-    let results = libtest(&[&["--format=pretty", "--exact"], &names[..]].concat())?;
-    let tests: Vec<_> = results.lines().filter_map(parse_conditional_test).collect();
-    ensure!(tests.len() == names.len(), "an ignored test lacks a reason of the form \"needs …\"");
-    Ok(tests)
+/// Returns the stage for the examples in documentation comments, which nextest does not run.
+pub(crate) fn documentation_stage() -> Stage {
+    let arguments = ["test", "--workspace", "--locked", "--no-fail-fast", "--doc", "--quiet"];
+    let mut stage = Stage::new("documentation tests", Path::new("cargo"), &arguments);
+    stage.limit = TIME_LIMIT;
+    stage
 }
 
 fn parse_conditional_test(line: &str) -> Option<(String, String)> {

@@ -1,4 +1,4 @@
-//! Reads counts of tests from libtest's `test result:` lines and from the `suite` lines of suites.
+//! Reads counts of tests from the summary lines of nextest, libtest and the suites.
 
 use std::ops::AddAssign;
 
@@ -9,31 +9,35 @@ pub(crate) struct Count {
     pub(crate) passed: u64,
     /// Tests that failed.
     pub(crate) failed: u64,
-    /// Tests that libtest left out because of `--skip`.
-    pub(crate) filtered_out: u64,
 }
 
 impl AddAssign for Count {
     fn add_assign(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
-        self.filtered_out += other.filtered_out;
     }
 }
 
 /// Parses the test count in a line; `None` if the line has no count.
 pub(crate) fn parse_count(line: &str) -> Option<Count> {
+    if let Some(counts) = line.strip_prefix("     Summary [") {
+        // nextest counts failures, timeouts and tests that could not start separately.
+        let passed = number_before(counts, "passed")?;
+        return Some(Count { passed, failed: number_before(counts, "test")?.checked_sub(passed)? });
+    }
     let counts = line
         .strip_prefix("test result: ")
         .and_then(|rest| rest.split_once(". "))
         .or_else(|| line.strip_prefix("suite ").and_then(|rest| rest.split_once(": ")))?
         .1;
-    let before = |word: &str| {
-        let at = counts.find(word)?;
-        counts[..at].trim_end().rsplit([' ', ';', ',']).next()?.parse().ok()
-    };
-    let filtered_out = before("filtered out").unwrap_or(0);
-    Some(Count { passed: before("passed")?, failed: before("failed")?, filtered_out })
+    Some(Count {
+        passed: number_before(counts, "passed")?,
+        failed: number_before(counts, "failed")?,
+    })
+}
+
+fn number_before(text: &str, word: &str) -> Option<u64> {
+    text.split_once(word)?.0.trim_end().rsplit([' ', '/']).next()?.parse().ok()
 }
 
 /// Returns the reason if the line reports a case or a test that was not run.
@@ -49,9 +53,21 @@ mod tests {
     #[test]
     fn libtest_and_suite_summary_lines_are_parsed() {
         let libtest = "test result: ok. 12 passed; 3 failed; 0 ignored; 0 measured; 2 filtered out";
-        assert_eq!(parse_count(libtest), Some(Count { passed: 12, failed: 3, filtered_out: 2 }));
+        assert_eq!(parse_count(libtest), Some(Count { passed: 12, failed: 3 }));
         let suite = "suite crash rounds: 30 passed, 1 failed";
-        assert_eq!(parse_count(suite), Some(Count { passed: 30, failed: 1, filtered_out: 0 }));
+        assert_eq!(parse_count(suite), Some(Count { passed: 30, failed: 1 }));
+    }
+
+    #[test]
+    fn a_test_that_nextest_stopped_or_never_started_counts_as_failed() {
+        for (summary, passed, failed) in [
+            ("1 test run: 1 passed, 7 skipped", 1, 0),
+            ("9 tests run: 6 passed (1 slow), 1 failed, 2 timed out, 0 skipped", 6, 3),
+            ("4/9 tests run: 4 passed, 0 skipped", 4, 5),
+        ] {
+            let line = format!("     Summary [   1.500s] {summary}");
+            assert_eq!(parse_count(&line), Some(Count { passed, failed }), "{line}");
+        }
     }
 
     #[test]

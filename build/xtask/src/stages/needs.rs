@@ -56,7 +56,9 @@ impl Provider {
     /// The output is dropped: [`Provider::provide`] repeats a fetch that has failed, and shows why.
     pub(crate) fn prefetch(&self) -> Result<Child> {
         let names = self.rows.iter().filter(|(_, in_test)| **in_test).map(|(name, _)| name);
-        let mut command = command_for(&self.script);
+        // `timeout` stops its whole process group when xtask exits after a failed check.
+        let mut command = command_for("setpriv");
+        command.args(["--pdeathsig", "TERM", "--", "timeout", "0"]).arg(&self.script);
         command.args(names).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().context("running build/fetch.sh")
     }

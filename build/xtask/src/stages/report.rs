@@ -52,7 +52,12 @@ impl StageReport {
     /// Prints the table, and returns whether nothing failed.
     pub(crate) fn print(&self) -> bool {
         print!("{}", self.render(self.started.elapsed()));
-        self.rows.iter().all(|(_, outcome)| outcome.count.failed == 0)
+        !self.has_failed()
+    }
+
+    /// Returns whether a stage has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.rows.iter().any(|(_, outcome)| outcome.count.failed > 0)
     }
 
     /// Renders the table. Failures come last, so that they are visible at the end of a long log.

@@ -77,7 +77,7 @@ mod tests {
             [("fails", 1, 0), ("old", 1, 0), ("recent", 1, 0), ("fails", 1, 1), ("skipped", 0, 0)];
         for (second, (name, passed, failed)) in (0..).zip(runs) {
             let now = SystemTime::UNIX_EPOCH + Duration::from_secs(second);
-            load().record(name, Count { passed, failed, filtered_out: 0 }, now).unwrap();
+            load().record(name, Count { passed, failed }, now).unwrap();
         }
         let suites = ["recent", "old", "fails", "skipped", "new"].map(suite);
         let mut suites = suites.each_ref();

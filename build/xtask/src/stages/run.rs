@@ -131,21 +131,20 @@ pub(crate) fn step(root: &Path, script: &str, arguments: &[&str]) -> Result<bool
 ///
 /// A program that fails without a failed test, or that reports no test at all, counts as a failure.
 pub(crate) fn run_counted(root: &Path, stage: &Stage) -> Result<StageOutcome> {
-    run_counted_in_lane(root, stage, None, &mut std::io::stdout())
+    run_counted_into(root, stage, &mut std::io::stdout())
 }
 
-/// Runs a stage as [`run_counted`] does, with the ports of a lane, and writes to `terminal`.
-pub(crate) fn run_counted_in_lane(
+/// Runs a stage as [`run_counted`] does, and writes to `terminal`.
+pub(crate) fn run_counted_into(
     root: &Path,
     stage: &Stage,
-    lane: Option<&str>,
     terminal: &mut impl Write,
 ) -> Result<StageOutcome> {
     let started = Instant::now();
     writeln!(terminal, "\n== {}", stage.name)?;
     let mut log = log_file(root, stage.name)?;
     let (mut outcome, mut displayed) = (StageOutcome::default(), Vec::new());
-    let status = read_lines(spawn(root, stage, lane)?, |line| {
+    let status = read_lines(spawn(root, stage)?, |line| {
         writeln!(log, "{line}").context("writing the stage's log")?;
         if should_print(&line) {
             writeln!(terminal, "{line}")?;
@@ -161,7 +160,7 @@ pub(crate) fn run_counted_in_lane(
     })?;
     outcome.took = started.elapsed();
     if !status.success() || outcome.count.failed > 0 {
-        let failed = displayed.iter().filter(|line| line.contains("FAILED"));
+        let failed = displayed.iter().filter(|line| reports_failure(line));
         outcome.failures = failed.take(FAILURES_MAX).cloned().collect();
         if outcome.failures.is_empty() {
             outcome.failures = displayed.split_off(displayed.len().saturating_sub(FAILURES_MAX));
@@ -181,14 +180,13 @@ pub(crate) fn run_counted_in_lane(
 
 /// Starts a stage under `timeout`, which stops the whole process group: at the time limit, and when
 /// xtask itself is interrupted.
-fn spawn(root: &Path, stage: &Stage, lane: Option<&str>) -> Result<Child> {
+fn spawn(root: &Path, stage: &Stage) -> Result<Child> {
     command_for("setpriv")
         .args(["--pdeathsig", "TERM", "--", "timeout", "--kill-after=30"])
         .arg(stage.limit.as_secs_f64().to_string())
         .arg(&stage.program)
         .args(&stage.arguments)
         .envs(stage.variables.iter().cloned())
-        .envs(lane.map(|lane| (rig::LANE_VARIABLE, lane)))
         .env("CARGO_TERM_COLOR", "never")
         .current_dir(root)
         .stdin(Stdio::null())
@@ -219,9 +217,15 @@ fn read_lines(
     }
 }
 
+/// Returns whether a line names a failed test. nextest indents and repeats libtest's own lines.
+fn reports_failure(line: &str) -> bool {
+    (line.contains("FAILED") && !line.starts_with("    test result: "))
+        || ["TIMEOUT [", "SIGABRT [", "SIGSEGV ["].iter().any(|status| line.contains(status))
+}
+
 /// Returns whether a line should appear on the terminal. Passed tests and empty suites are hidden.
 fn should_print(line: &str) -> bool {
-    let passed = line.starts_with("test ") && line.ends_with(" ... ok");
+    let passed = line.trim_start().starts_with("PASS [");
     let frame = line.is_empty() || line.starts_with("running ");
     let nothing = line.starts_with("test result: ok. 0 passed");
     !passed && !frame && !nothing
@@ -241,7 +245,7 @@ mod tests {
     fn run_script(script: &str, limit: Duration) -> StageOutcome {
         let root = tempfile::tempdir().unwrap();
         let stage = Stage { limit, ..Stage::new("script", Path::new("sh"), &["-c", script]) };
-        run_counted_in_lane(root.path(), &stage, None, &mut Vec::new()).unwrap()
+        run_counted_into(root.path(), &stage, &mut Vec::new()).unwrap()
     }
 
     fn counts(script: &str) -> (u64, u64, usize) {

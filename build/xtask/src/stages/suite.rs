@@ -94,8 +94,7 @@ impl Suite {
         }
     }
 
-    /// Marks a suite that must run alone, because it measures performance or opens thousands of
-    /// ports.
+    /// Marks a suite that must run alone, because it measures time or opens thousands of ports.
     pub(super) const fn alone(self) -> Self {
         Self { runs_alone: true, ..self }
     }

@@ -38,7 +38,7 @@ pub(crate) const SUITES: &[Suite] = &[
     store("differential", 10, "diff --requests 7000").sample("diff").in_release(),
     store("authentication", 3, "auth --requests 2000").sample("auth --requests 150").in_release(),
     store("etcdctl transcripts", 1, "etcdctl").whole_in_test().in_release(),
-    store("bad input", 5, "bad-input --scale 10").sample("bad-input").in_release(),
+    store("bad input", 5, "bad-input --scale 10").sample("bad-input").in_release().alone(),
     store("snapshots", 4, "snapshots --keys 20000").sample("snapshots").in_release(),
     store("ctl beside etcdctl", 1, "ctl").whole_in_test().in_release(),
     store("gateway", 1, "gateway --requests 8000").sample("gateway").in_release(),
@@ -60,7 +60,10 @@ pub(crate) const SUITES: &[Suite] = &[
     store("crash rounds", 10, "rounds --rounds 300")
         .sample("rounds --rounds 20")
         .in_release_with("rounds --rounds 100"),
-    store("known faults", 3, "known-faults").needs("etcd, old-etcd").sample("known-faults --short"),
+    store("known faults", 3, "known-faults")
+        .needs("etcd, old-etcd")
+        .sample("known-faults --short")
+        .alone(),
     store("history checkers", 5, "histories --rounds 12")
         .needs("etcd, porcupine")
         .sample("histories --rounds 1"),
@@ -74,7 +77,7 @@ pub(crate) const SUITES: &[Suite] = &[
     script("moves, Kubernetes", 2, "jepsen-like-tests/store/moves/kubernetes.sh")
         .needs("etcd, kubernetes")
         .alone(),
-    store("member drills", 12, "drills --drills 200").sample("drills").in_release(),
+    store("member drills", 12, "drills --drills 200").sample("drills").in_release().alone(),
     store("leader transfers", 20, "transfers --transfers 2000").alone(),
     store("partial partitions", 5, "partitions --partitions 24").in_release_with("partitions"),
     store("power loss", 20, "power-loss --rounds 3").needs("loop-mounts, etcd"),
@@ -161,8 +164,12 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("Kubernetes recorded responses", 2, "record --check").whole_in_test(),
     kubernetes("Kubernetes recorded cases", 3, "replay").needs("").whole_in_test().in_release(),
     script("coverage", 20, "jepsen-like-tests/kubernetes/coverage/run.sh").needs("coverage"),
-    script("coverage of controllers", 35, "jepsen-like-tests/kubernetes/coverage/run.sh controllers")
-        .needs("coverage-controllers"),
+    script(
+        "coverage of controllers",
+        35,
+        "jepsen-like-tests/kubernetes/coverage/run.sh controllers",
+    )
+    .needs("coverage-controllers"),
     kubernetes("kubectl transcripts", 4, "kubectl").in_release(),
     kubernetes("ecosystem", 5, "ecosystem").needs("etcd, ecosystem"),
     script("envtest", 4, "jepsen-like-tests/kubernetes/ecosystem/envtest/run.sh").needs("kubectl"),
@@ -190,10 +197,12 @@ pub(crate) const SUITES: &[Suite] = &[
     on_nodes("node restarts", 3, "jepsen-like-tests/machines/cluster/node/restarts.sh"),
     on_nodes("node failover", 6, "jepsen-like-tests/machines/cluster/node/failover.sh"),
     on_nodes("node certificates", 9, "jepsen-like-tests/machines/cluster/node/renewal.sh"),
-    on_nodes("node footprint", 4, "jepsen-like-tests/machines/cluster/node/footprint.sh").on_release_build(),
+    on_nodes("node footprint", 4, "jepsen-like-tests/machines/cluster/node/footprint.sh")
+        .on_release_build(),
     on_nodes("containers", 1, "jepsen-like-tests/machines/cluster/node/sample.sh").whole_in_test(),
     on_nodes("streams", 3, "jepsen-like-tests/machines/cluster/streams.sh"),
-    on_nodes("cluster measurements", 4, "jepsen-like-tests/machines/cluster/drill/failover.sh").alone(),
+    on_nodes("cluster measurements", 4, "jepsen-like-tests/machines/cluster/drill/failover.sh")
+        .alone(),
     on_nodes("cluster outages", 25, "jepsen-like-tests/machines/cluster/drill/drill.sh")
         .needs("root, node, last-release")
         .alone(),
