@@ -122,13 +122,13 @@ impl StoreClient {
         Ok(self.read(request).await?.into_iter().map(|record| record.value).collect())
     }
 
-    /// Returns the rest of each key that starts with `prefix`, anywhere in the store. The read
-    /// needs no quorum, but may be out of date.
-    pub(crate) async fn list_names(&self, prefix: &str) -> Result<Vec<String>> {
+    /// Returns the rest of each key that starts with `prefix`, anywhere in the store. A
+    /// `serializable` read needs no quorum, but may be out of date.
+    pub(crate) async fn list_names(&self, prefix: &str, serializable: bool) -> Result<Vec<String>> {
         let request = pb::RangeRequest {
             key: prefix.to_owned().into(),
             range_end: prefix_end(prefix.as_bytes()).into(),
-            serializable: true,
+            serializable,
             keys_only: true,
             ..Default::default()
         };

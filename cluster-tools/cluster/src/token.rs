@@ -20,6 +20,8 @@ use super::management::reject;
 use super::records::{PREFIX, StoreClient};
 
 pub(crate) const RECORDS: &str = "tokens/";
+/// The prefix of the keys that hold the join tokens of workers.
+pub(crate) const NODE_TOKENS: &str = "/registry/secrets/kube-system/bootstrap-token-";
 const ADVICE: &str = "run `engram cluster token server` on a server, and copy the whole line";
 /// How long the record of an expired token is kept, so that a join can be told the cause.
 const EXPIRED_KEPT_S: i64 = 7 * 24 * 3600;
@@ -116,7 +118,7 @@ pub(crate) async fn verify(store: &StoreClient, secret: &str) -> Result<()> {
 /// Returns the ID of each server token that has not expired, and its expiry in Unix time.
 pub(crate) async fn list_valid(store: &StoreClient) -> Result<Vec<(String, i64)>> {
     let mut tokens = Vec::new();
-    for digest in store.list_names(&format!("{PREFIX}{RECORDS}")).await? {
+    for digest in store.list_names(&format!("{PREFIX}{RECORDS}"), true).await? {
         let record = store.get::<TokenRecord>(&format!("{RECORDS}{digest}")).await?;
         tokens.extend(record.map(|it| (format!("{digest:.ID_LENGTH$}"), it.value.expires_at_s)));
     }

@@ -78,7 +78,7 @@ async fn list_machines(
     if local.state.cluster.store_only {
         return Ok(rows);
     }
-    for name in store.list_names(NODE_KEYS).await? {
+    for name in store.list_names(NODE_KEYS, true).await? {
         let is_server = servers.iter().any(|it| it.node.as_ref() == Some(&name));
         if revoked.find(HolderKind::Worker, &name).is_some() {
             rows.push(("worker", name, "UNFINISHED: repeat `engram cluster revoke`".to_owned()));

@@ -13,9 +13,9 @@ use crate::deny_list;
 use crate::folder::LocalServer;
 use crate::keys::{CaName, Keyring};
 use crate::revocation::HolderKind;
+use crate::token::NODE_TOKENS;
 
-const JOIN_TOKENS: &str =
-    "/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io/token";
+const JOIN_TOKENS: &str = "/api/v1/namespaces/kube-system/secrets/bootstrap-token-";
 const EXTENSION_CAS: &str =
     "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
 
@@ -58,26 +58,54 @@ async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> 
     Ok(())
 }
 
+/// Returns the IDs of possible join tokens. They come from the store's keys, because one unreadable
+/// Secret fails a list of the API.
+async fn list_token_ids(local: &LocalServer) -> Result<Vec<String>> {
+    let mut ids = local.store().await?.list_names(NODE_TOKENS, false).await?;
+    ids.retain(|id| id.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    Ok(ids)
+}
+
+async fn find_join_token(api: &ClusterApi, id: &str) -> Result<Option<Value>, JoinError> {
+    match api.get(&format!("{JOIN_TOKENS}{id}")).await {
+        Err(JoinError::Rejected(404, _)) => Ok(None),
+        found => Ok(Some(found?).filter(|it| it["type"] == "bootstrap.kubernetes.io/token")),
+    }
+}
+
+/// Deletes the join tokens of workers. A failure for one token does not spare the others.
 pub(super) async fn delete_join_tokens(local: &LocalServer) -> Result<()> {
-    Ok(connect(local).await?.delete(JOIN_TOKENS).await?)
+    let api = connect(local).await?;
+    let mut outcome = Ok(());
+    for id in list_token_ids(local).await? {
+        let deleted = match find_join_token(&api, &id).await {
+            Ok(Some(_)) => api.delete(&format!("{JOIN_TOKENS}{id}")).await,
+            other => other.map(drop),
+        };
+        outcome = outcome.and(deleted);
+    }
+    Ok(outcome?)
 }
 
 /// Returns the ID and the expiry of each join token that has not expired.
 pub(super) async fn list_join_tokens(
     local: &LocalServer,
 ) -> Result<Vec<(String, Option<Timestamp>)>> {
-    let list = connect(local).await?.get(JOIN_TOKENS).await?;
-    let tokens = list["items"].as_array().into_iter().flatten().filter_map(|secret| {
-        let id = secret["metadata"]["name"].as_str()?.strip_prefix("bootstrap-token-")?;
+    let api = connect(local).await?;
+    let mut tokens = Vec::new();
+    for id in list_token_ids(local).await? {
+        let Some(secret) = find_join_token(&api, &id).await? else { continue };
         let end = secret.pointer("/data/expiration").and_then(|encoded| {
             String::from_utf8(go_text::base64::decode(encoded.as_str()?).ok()?)
                 .ok()?
                 .parse::<Timestamp>()
                 .ok()
         });
-        end.is_none_or(|end| end > Timestamp::now()).then(|| (id.to_owned(), end))
-    });
-    Ok(tokens.collect())
+        if end.is_none_or(|end| end > Timestamp::now()) {
+            tokens.push((id, end));
+        }
+    }
+    Ok(tokens)
 }
 
 /// Deletes a worker's Node, and the tokens with which it could join under another name.

@@ -106,7 +106,7 @@ impl RevokeCommand {
             HolderKind::Application => format!("{PREFIX}{}", store_clients::RECORDS),
             HolderKind::Worker => NODE_KEYS.to_owned(),
         };
-        Ok(local.store().await?.list_names(&prefix).await?.contains(&self.name))
+        Ok(local.store().await?.list_names(&prefix, true).await?.contains(&self.name))
     }
 
     fn plan(&self, holder: &str) -> Vec<String> {
@@ -170,6 +170,8 @@ pub(super) async fn publish(local: &LocalServer, entry: &Revocation) -> Result<b
             HolderKind::Worker => nodes::remove_worker(local, name).await,
         }
     };
-    finishing.await.context("the remaining steps need a quorum, so repeat the command")?;
+    finishing
+        .await
+        .context("the remaining steps need a quorum and have failed, so repeat the command")?;
     Ok(copies.failures.is_empty())
 }

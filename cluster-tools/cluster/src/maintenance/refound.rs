@@ -28,7 +28,6 @@ use crate::roster::{EPOCH_RECORD, Epoch, Roster, distinct_addresses};
 use crate::settings::ServerRecord;
 use crate::token;
 
-const NODE_TOKENS: &str = "/registry/secrets/kube-system/bootstrap-token-";
 const READY_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -63,7 +62,7 @@ impl NewStore<'_> {
     ) -> Result<()> {
         self.fill(|mut plan| {
             // A join token may have been revoked since the snapshot.
-            let tokens = [format!("{PREFIX}{}", token::RECORDS), NODE_TOKENS.to_owned()];
+            let tokens = [format!("{PREFIX}{}", token::RECORDS), token::NODE_TOKENS.to_owned()];
             plan.writes.extend(tokens.map(delete_prefix));
             Ok(import(plan)?)
         })

@@ -56,12 +56,8 @@ impl RestoreCommand {
         matches: &ArgMatches,
     ) -> Result<Option<PreparedFolder>> {
         let source = self.source.to_string_lossy();
-        let failed = || {
-            format!(
-                "cannot restore {}",
-                if source.contains(":/") { "the archive" } else { &source }
-            )
-        };
+        let name = if source.contains(":/") { "the archive" } else { &source };
+        let failed = || format!("cannot restore {name}");
         let (backup, past) = match self.point.find_file(&source)? {
             Some(_) => (Manifest::read(&self.source).with_context(failed)?, None),
             None => {

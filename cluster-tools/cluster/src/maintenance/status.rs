@@ -98,14 +98,16 @@ impl ClusterStatus {
         if let Some(server) = survey.serving().first().filter(|_| !local.state.cluster.store_only) {
             let reading = timeout(2 * CONNECT_TIMEOUT, async {
                 let api = open_api(local, server).await?;
+                // Order: the leader comes first, because one unreadable Node fails the list.
+                controllers_leader = find_controllers_leader(&api, survey).await?;
                 nodes = Some(list_nodes(&api).await?);
-                find_controllers_leader(&api, survey).await
+                anyhow::Ok(controllers_leader.is_some())
             });
             match async { reading.await? }.await {
-                Ok(None) => advice.push(
+                Ok(false) => advice.push(
                     "The controllers have no leader. An election takes up to 10 s.".to_owned(),
                 ),
-                Ok(leader) => controllers_leader = leader,
+                Ok(true) => {}
                 Err(error) => {
                     advice.push(format!("The API server of {} fails: {error:#}.", server.name))
                 }

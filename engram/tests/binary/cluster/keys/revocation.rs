@@ -223,6 +223,19 @@ async fn revoked_worker_loses_its_certificate_its_pods_tokens_and_its_name() {
 }
 
 #[tokio::test]
+async fn join_tokens_are_revoked_although_another_secret_is_damaged() {
+    let [server] = start_cluster("").await;
+    let admin = open_admin(&server).await;
+    let joiner = create_joiner(&server).await;
+    admin.api.create("/api/v1/nodes", &json!({"metadata": {"name": "w"}})).await.expect("a Node");
+    server.ctl("put /registry/secrets/kube-system/bad garbage").await;
+    server.ok("access").await;
+    server.ok("revoke worker w --yes").await;
+    let renamed = request_worker(&admin, &joiner, "other").await;
+    assert!(matches!(renamed, Err(JoinError::Rejected(401, _))));
+}
+
+#[tokio::test]
 async fn worker_renews_its_certificate_only_while_it_has_a_node() {
     let [server] = start_cluster("").await;
     let admin = open_admin(&server).await;
