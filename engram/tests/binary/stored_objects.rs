@@ -86,6 +86,17 @@ async fn an_unreadable_object_blocks_namespace_deletion_until_it_is_deleted() {
 
 #[tokio::test]
 #[ignore = "needs kubectl"]
+async fn an_unreadable_role_does_not_block_the_binding_of_another() {
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve(RBAC).await;
+    kubectl.ok("create role binder --verb=create --resource=rolebindings").await;
+    kubectl.ok("create rolebinding ann --role=binder --user=ann").await;
+    rig.store.put("/registry/clusterroles/bad", "garbage").await;
+    kubectl.until("--as=ann create rolebinding bob --role=binder --user=bob", "bob created").await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
 async fn admission_rejects_writes_while_one_of_its_rules_is_unreadable() {
     let rig = Rig::start().await;
     let (_api, kubectl) = rig.serve(RBAC).await;

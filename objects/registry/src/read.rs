@@ -65,6 +65,7 @@ impl Registry {
         let scope = ReadScope::read(target, options)?;
         let non_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
         let query = ListQuery {
+            skips_unreadable: false,
             namespace: scope.namespace.clone(),
             name: scope.name.clone(),
             resource_version: non_empty(&options.resource_version),

@@ -140,7 +140,8 @@ impl Registry {
         self.list_values(resource, ListQuery::default()).await
     }
 
-    async fn list_values(
+    /// Lists the objects of a resource that match a query.
+    pub async fn list_values(
         &self,
         (group, version, plural): (&str, &str, &str),
         query: ListQuery,

@@ -121,7 +121,10 @@ impl Registry {
                 name: key.strip_prefix(&prefix).unwrap_or(&key).to_owned(),
                 subresource: None,
             };
-            self.delete_version(&target, revision).await?;
+            self.delete_version(&target, revision).await.map_err(|mut status| {
+                status.message += "; to reach the object, serve a version of its definition";
+                status
+            })?;
         }
         let count = store.key_revisions(&prefix, Revision::NONE).await.map_err(failed)?.len();
         if count == 0 {

@@ -110,3 +110,13 @@ async fn the_past_needs_todays_rights_and_a_right_of_its_own() {
     let history = shell.ok(&format!("{past} history secrets -o json")).await;
     assert!(!history.contains("vault"), "`get` must not grant `list`: {history}");
 }
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_damaged_definition_does_not_hide_the_other_objects_of_its_time() {
+    let shell = Shell::new();
+    let (dev, kubectl) = shell.dev().await;
+    kubectl.ok("create configmap c").await;
+    dev.put("/registry/apiextensions.k8s.io/customresourcedefinitions/bad.example.com", "?").await;
+    kubectl.ok(&format!("get --raw /past/{}/api/v1/namespaces/default/configmaps/c", now())).await;
+}

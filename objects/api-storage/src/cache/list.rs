@@ -143,7 +143,7 @@ impl<'a> ListPlan<'a> {
 /// Serves a list request.
 pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<ListPage, CacheError> {
     let plan = ListPlan::new(shared, query)?;
-    let page = match plan.consistency {
+    let mut page = match plan.consistency {
         ListState::Newest => list_latest(shared, &plan).await,
         ListState::NotOlder(revision) => {
             shared.wait_ready().await?;
@@ -152,6 +152,9 @@ pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<List
         }
         ListState::Exact(revision) => list_exact(shared, &plan, revision).await,
     }?;
+    if query.skips_unreadable {
+        page.items.retain(|it| !it.is_placeholder());
+    }
     match unreadable::find_page_error(&page.items) {
         None => Ok(page),
         // Compat: only a list with a limit and without a selector names the objects.

@@ -94,6 +94,9 @@ pub struct ListQuery {
     pub limit: usize,
     /// The `continue` parameter. `None` if unset or empty.
     pub continue_token: Option<String>,
+    /// Whether unreadable objects are left out, instead of failing the list. Set this only where
+    /// a missing object neither grants access nor causes a deletion.
+    pub skips_unreadable: bool,
     /// The label and field filter.
     pub selection: Selection,
 }

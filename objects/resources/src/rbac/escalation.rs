@@ -131,7 +131,7 @@ impl RoleAuthor<'_> {
                 continue;
             }
             let namespace = resource.namespaced().then(|| self.target.namespace.clone());
-            let query = ListQuery { namespace, ..ListQuery::default() };
+            let query = ListQuery { namespace, skips_unreadable: true, ..ListQuery::default() };
             let listed = self.registry.cache(&resource).list(query).await;
             let listed =
                 listed.map_err(|error| errors::from_cache_error(&resource, "list", error))?;

@@ -19,7 +19,7 @@ use api_base::access::user::{MASTERS, User};
 use api_base::metrics::work_queue::QueueMetrics;
 use api_base::status::{Reason, Status};
 use api_base::tables::read::{is_condition_true, text};
-use api_storage::cache::{FollowEvent, Object};
+use api_storage::cache::{FollowEvent, ListQuery, Object};
 use futures::StreamExt as _;
 use parking_lot::Mutex;
 use registry::{
@@ -76,8 +76,11 @@ pub(crate) async fn serve_stored_definitions(
     frozen: &Registry,
     live: &Arc<Registry>,
 ) -> Result<(), Status> {
+    // A past state cannot be repaired, so a damaged definition must not hide the other resources.
+    let resource_version = Some("0".to_owned());
+    let query = ListQuery { resource_version, skips_unreadable: true, ..ListQuery::default() };
     let all = frozen
-        .list_cached(("apiextensions.k8s.io", "v1", "customresourcedefinitions"), None)
+        .list_values(("apiextensions.k8s.io", "v1", "customresourcedefinitions"), query)
         .await?;
     let established = all.iter().filter(|it| is_condition_true(it, "Established"));
     let served = established.filter_map(|it| reading::build_custom_resource(live, it).ok());
