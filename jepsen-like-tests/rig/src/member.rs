@@ -31,7 +31,7 @@ pub struct MemberSpec {
 }
 
 impl MemberSpec {
-    /// Describes a member without an initial cluster, whose data directory in `folder` has its name.
+    /// Describes a member without an initial cluster. Its data directory is in `folder`.
     #[must_use]
     pub fn new(folder: &Path, name: &str, port: u16, peer_port: u16) -> Self {
         Self {

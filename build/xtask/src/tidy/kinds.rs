@@ -33,6 +33,8 @@ const MAY_NAME: &[&str] = &[
     "rest/streams/",
     // The objects that every cluster begins with.
     "serve/bootstrap/",
+    // The finalization of a namespace reads the definitions that the catalogue may still lack.
+    "unserved.rs",
     // Validation forbids an Event as an owner.
     "validation/metadata.rs",
 ];

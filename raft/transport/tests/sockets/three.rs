@@ -18,7 +18,8 @@ async fn transport_distinguishes_an_unreachable_peer_from_an_identity_mismatch()
     let hello = |urls: &[String]| {
         let address = raft::PeerAddress { member_id: MemberId(0), peer_urls: urls.to_vec() };
         let peer = transport.peer(&address, raft::Lane::Requests);
-        async move { peer.hello(raft_proto::peer::HelloRequest { header: None, inquiry: None }).await }
+        let request = raft_proto::peer::HelloRequest { header: None, inquiry: None };
+        async move { peer.hello(request).await }
     };
     let response = hello(&cluster[0].peer_urls).await.expect("the member responds");
     assert_eq!(response.member_id, consensus.ids().1.0);

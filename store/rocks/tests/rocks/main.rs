@@ -6,4 +6,5 @@ mod engine_rocks;
 mod exit;
 mod store_rocks;
 #[path = "../../../tests/store/support/mod.rs"]
+#[expect(dead_code, reason = "this crate uses a part of it")]
 mod support;

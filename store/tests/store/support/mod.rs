@@ -1,6 +1,6 @@
 //! Test support shared by this crate and `store/rocks`: a pair of stores that receive the same
 //! entries, a reference model, random requests, and the golden script language.
-#![allow(dead_code, unreachable_pub, reason = "each of the two crates uses a part of it")]
+#![expect(unreachable_pub, reason = "two crates include this module")]
 
 pub mod check;
 pub mod model;
