@@ -1,7 +1,7 @@
 //! Checks that nodes follow a rotation of the CAs, and passes the CAs to extension API servers.
 //! Also lists and removes the access of workers.
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use controllers::joining::{
     CA_BUNDLE_ANNOTATION, ClusterAdmin, ClusterApi, JoinError, bundle_digest,
 };
@@ -15,7 +15,8 @@ use crate::keys::{CaName, Keyring};
 use crate::revocation::HolderKind;
 use crate::token::NODE_TOKENS;
 
-const JOIN_TOKENS: &str = "/api/v1/namespaces/kube-system/secrets/bootstrap-token-";
+const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
+const TOKEN_TYPE: &str = "bootstrap.kubernetes.io/token";
 const EXTENSION_CAS: &str =
     "/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication";
 
@@ -58,33 +59,54 @@ async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> 
     Ok(())
 }
 
-/// Returns the IDs of possible join tokens. They come from the store's keys, because one unreadable
-/// Secret fails a list of the API.
-async fn list_token_ids(local: &LocalServer) -> Result<Vec<String>> {
-    let mut ids = local.store().await?.list_names(NODE_TOKENS, false).await?;
+/// Returns the IDs of possible join tokens.
+async fn list_token_ids(local: &LocalServer, api: &ClusterApi) -> Result<Vec<String>> {
+    let mut ids = match api.get(&format!("{SECRETS}?fieldSelector=type%3D{TOKEN_TYPE}")).await {
+        Ok(list) => {
+            let secrets = list["items"].as_array().into_iter().flatten();
+            let names = secrets.filter_map(|secret| secret["metadata"]["name"].as_str());
+            names.filter_map(|it| it.strip_prefix("bootstrap-token-")).map(str::to_owned).collect()
+        }
+        // One unreadable Secret fails the list. The store still has all names, unless
+        // `--etcd-servers-overrides` keeps the Secrets elsewhere.
+        Err(error) => {
+            let flags = local.state.given.read_for(&local.state.server)?.apiserver_arg;
+            let moves_secrets = |flag: &String| {
+                flag.contains("overrides") && flag.to_lowercase().contains("secrets")
+            };
+            ensure!(!flags.iter().any(moves_secrets), error);
+            local.store().await?.list_names(NODE_TOKENS, false).await?
+        }
+    };
     ids.retain(|id| id.bytes().all(|byte| byte.is_ascii_alphanumeric()));
     Ok(ids)
 }
 
-async fn find_join_token(api: &ClusterApi, id: &str) -> Result<Option<Value>, JoinError> {
-    match api.get(&format!("{JOIN_TOKENS}{id}")).await {
-        Err(JoinError::Rejected(404, _)) => Ok(None),
-        found => Ok(Some(found?).filter(|it| it["type"] == "bootstrap.kubernetes.io/token")),
-    }
+async fn find_join_token(api: &ClusterApi, id: &str) -> Result<Option<Value>> {
+    let secret = match api.get(&format!("{SECRETS}/bootstrap-token-{id}")).await {
+        Err(JoinError::Rejected(404, _)) => return Ok(None),
+        found => found.with_context(|| {
+            let deletion = format!("kubectl -n kube-system delete secret bootstrap-token-{id}");
+            format!("cannot read a join token; if it is damaged, run `{deletion}`")
+        })?,
+    };
+    Ok((secret["type"] == TOKEN_TYPE).then_some(secret))
 }
 
 /// Deletes the join tokens of workers. A failure for one token does not spare the others.
 pub(super) async fn delete_join_tokens(local: &LocalServer) -> Result<()> {
     let api = connect(local).await?;
     let mut outcome = Ok(());
-    for id in list_token_ids(local).await? {
+    for id in list_token_ids(local, &api).await? {
         let deleted = match find_join_token(&api, &id).await {
-            Ok(Some(_)) => api.delete(&format!("{JOIN_TOKENS}{id}")).await,
+            Ok(Some(_)) => {
+                api.delete(&format!("{SECRETS}/bootstrap-token-{id}")).await.map_err(Into::into)
+            }
             other => other.map(drop),
         };
         outcome = outcome.and(deleted);
     }
-    Ok(outcome?)
+    outcome
 }
 
 /// Returns the ID and the expiry of each join token that has not expired.
@@ -93,7 +115,7 @@ pub(super) async fn list_join_tokens(
 ) -> Result<Vec<(String, Option<Timestamp>)>> {
     let api = connect(local).await?;
     let mut tokens = Vec::new();
-    for id in list_token_ids(local).await? {
+    for id in list_token_ids(local, &api).await? {
         let Some(secret) = find_join_token(&api, &id).await? else { continue };
         let end = secret.pointer("/data/expiration").and_then(|encoded| {
             String::from_utf8(go_text::base64::decode(encoded.as_str()?).ok()?)

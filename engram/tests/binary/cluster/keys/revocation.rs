@@ -236,6 +236,17 @@ async fn join_tokens_are_revoked_although_another_secret_is_damaged() {
 }
 
 #[tokio::test]
+async fn join_tokens_in_a_separate_store_are_revoked() {
+    let (_folder, other) = new_member("").await;
+    let flag = format!("--etcd-servers-overrides=/secrets#http://127.0.0.1:{}", other.port);
+    let [server] = start_cluster(&format!("--apiserver-arg={flag}")).await;
+    let joiner = create_joiner(&server).await;
+    server.ok("revoke worker w --unlisted --yes").await;
+    let renamed = request_worker(&open_admin(&server).await, &joiner, "other").await;
+    assert!(matches!(renamed, Err(JoinError::Rejected(401, _))));
+}
+
+#[tokio::test]
 async fn worker_renews_its_certificate_only_while_it_has_a_node() {
     let [server] = start_cluster("").await;
     let admin = open_admin(&server).await;
