@@ -201,7 +201,7 @@ async fn a_creation_whose_response_is_lost_is_not_repeated() {
     // cache.
     cluster.kubectl.until("get pods -o jsonpath={.items[*].status}", "Unschedulable").await;
     LOSE_RESPONSE.notify_one();
-    cluster.kubectl.until("get job once -o jsonpath={.status.active}", "1").await;
+    before_recheck(cluster.kubectl.until("get job once -o jsonpath={.status.active}", "1")).await;
     assert_eq!(*creations.lock().expect("not poisoned"), 1);
 }
 
@@ -257,7 +257,8 @@ async fn replica_set_whose_pods_keep_failing_is_slowed_down() {
         .await;
     let began = std::time::Instant::now();
     cluster.create(&workload("ReplicaSet", "web")).await;
-    wait_until("replacements", async || cluster.count_pods("web").await >= 28).await;
+    before_recheck(wait_until("replacements", async || cluster.count_pods("web").await >= 28))
+        .await;
     assert!(cluster.count_pods("web").await as u64 <= 23 + began.elapsed().as_secs());
 }
 

@@ -47,7 +47,9 @@ impl Cluster {
     /// Waits until the response for `path` contains `text` at least `count` times.
     async fn wait_for(&self, path: &str, text: &str, count: usize) {
         let claim = format!("{path} has {count} times {text}");
-        wait_until(&claim, async || self.count(path, text).await >= count).await;
+        let wait = wait_until(&claim, async || self.count(path, text).await >= count);
+        // A workload's recheck after a minute would hide a lost requeue.
+        tokio::time::timeout(std::time::Duration::from_mins(1), wait).await.expect(&claim);
     }
 
     async fn assert_all_objects_were_read(&self) {

@@ -41,7 +41,7 @@ async fn extension_server_is_proxied_with_the_users_identity_and_may_go_down() {
          service: {{namespace: default, name: garden, port: {own_port}}}}}}}"
     );
     assert_eq!(front.apply(&registration).await.0, 0);
-    front.until("get apiservice v1.garden.test", "True").await;
+    before_recheck(front.until("get apiservice v1.garden.test", "True")).await;
     front.until("get trees", "No resources found").await;
     let oak = front.apply("{apiVersion: garden.test/v1, kind: Tree, metadata: {name: oak}}").await;
     assert_eq!(oak.0, 0, "{oak:?}");
@@ -60,7 +60,7 @@ async fn extension_server_is_proxied_with_the_users_identity_and_may_go_down() {
 
     // While the extension server is down, its objects in a namespace cannot be listed.
     front.ok("delete service garden").await;
-    front.until("get apiservice v1.garden.test", "ServiceNotFound").await;
+    before_recheck(front.until("get apiservice v1.garden.test", "ServiceNotFound")).await;
     front.ok("create namespace bed").await;
     front.ok("create configmap seed -n bed").await;
     front.ok("delete namespace bed --wait=false").await;

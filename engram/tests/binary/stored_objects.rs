@@ -188,7 +188,7 @@ async fn restore_under_api_server(etcd: Option<&Path>, writes: usize) {
         .until_matches("auth can-i get secrets --as=eve", "no", |text| text.trim() == "no")
         .await;
     kubectl.until("scale deployment web --replicas=3", "scaled").await;
-    kubectl.until("get deployment web -o jsonpath={.status.replicas}", "3").await;
+    before_recheck(kubectl.until("get deployment web -o jsonpath={.status.replicas}", "3")).await;
 }
 
 #[tokio::test]

@@ -28,6 +28,13 @@ pub(crate) fn free_ports() -> u16 {
     rig::free_port_with(&[1, 100, 101, 200, 201, 300]).expect("free ports")
 }
 
+/// Waits for the effect of an event. After 30 seconds, a controller's periodic recheck could have
+/// the same effect, and hide that the event was missed.
+pub(crate) async fn before_recheck<T>(wait: impl Future<Output = T>) -> T {
+    let limit = std::time::Duration::from_secs(30);
+    tokio::time::timeout(limit, wait).await.expect("the effect comes before a periodic recheck")
+}
+
 pub(crate) fn engram() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_engram"))
 }
