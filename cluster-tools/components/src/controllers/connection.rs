@@ -41,7 +41,7 @@ impl ApiServerConnection {
         Ok(Self { path: path.map(PathBuf::from), kubeconfig, master: master.map(str::to_owned) })
     }
 
-    /// Connects like [`Self::connect`] to an API server in this process, which needs no proxy.
+    /// Connects like `connect` to an API server in this process, which needs no proxy.
     pub async fn connect_directly(&self) -> Result<(Client, AnonymousClient, ExpirySource)> {
         let path = self.path.as_deref();
         Ok(connect::connect_following(path, &self.kubeconfig, None, |_: &Uri| None).await?)
