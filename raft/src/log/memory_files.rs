@@ -31,6 +31,7 @@ struct MemoryDisk {
     next_content: u64,
     calls: u64,
     fail_from_call: Option<u64>,
+    fills_during_create: bool,
 }
 
 #[derive(Debug, Default, Clone)]
@@ -81,6 +82,11 @@ impl MemoryLogFiles {
     pub fn fail_after(&self, calls: u64) {
         let mut disk = self.disk();
         disk.fail_from_call = Some(disk.calls + calls);
+    }
+
+    /// Makes the next creation of a file run out of space halfway.
+    pub fn fill_during_next_create(&self) {
+        self.disk().fills_during_create = true;
     }
 
     /// Makes calls succeed again, as after a process restart without a reboot. Data that a failed
@@ -164,8 +170,12 @@ impl LogFiles for MemoryLogFiles {
         let mut disk = self.disk();
         disk.call()?;
         let length = usize::try_from(length_bytes).map_err(io::Error::other)?;
-        let id = disk.add(vec![0; length]);
+        let is_full = std::mem::take(&mut disk.fills_during_create);
+        let id = disk.add(vec![0; if is_full { length / 2 } else { length }]);
         disk.names.insert(name.to_owned(), id);
+        if is_full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         Ok(Box::new(MemoryLogFile { disk: Arc::clone(&self.disk), id }))
     }
 

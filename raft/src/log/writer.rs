@@ -105,7 +105,7 @@ pub(crate) struct LogWriter {
     older: VecDeque<u64>,
     /// The index of the last entry that was written to each segment that has entries.
     last_indexes: BTreeMap<u64, u64>,
-    /// The names of standard-size spare files that can be reused as segments.
+    /// The names of spare files that can be reused as segments.
     spares: Vec<String>,
     next_spare: u64,
     /// The background thread that preallocates a spare segment, because that can outlast an
@@ -278,7 +278,7 @@ impl LogWriter {
     pub(crate) fn prepare_spare(&mut self) -> io::Result<()> {
         if self.spares.is_empty() && self.preallocation.is_none() {
             let spare = self.spare_name();
-            self.files.create(&spare, self.segment_bytes)?;
+            create_spare(&*self.files, &spare, self.segment_bytes)?;
             self.spares.push(spare);
         }
         Ok(())
@@ -293,7 +293,7 @@ impl LogWriter {
         if self.spares.is_empty() && self.preallocation.is_none() {
             let (files, spare, length) =
                 (Arc::clone(&self.files), self.spare_name(), self.segment_bytes);
-            let work = move || files.create(&spare, length).map(|_| spare);
+            let work = move || create_spare(&*files, &spare, length).map(|()| spare);
             let thread = std::thread::Builder::new().name("engram-log-spare".to_owned());
             self.preallocation = Some(thread.spawn(work)?);
         }
@@ -436,6 +436,16 @@ impl Drop for LogWriter {
 
 /// A placeholder entry type for records that carry no entry.
 enum Nothing {}
+
+/// Preallocates a spare segment. Another program can fill the disk meanwhile, which must not stop
+/// the member. The spare then stays short, and [`Active::begin`] creates it again from the reserve.
+fn create_spare(files: &dyn LogFiles, name: &str, length_bytes: u64) -> io::Result<()> {
+    let Err(error) = files.create(name, length_bytes) else { return Ok(()) };
+    // A file of full length would be used as it is, although its sync has failed.
+    let is_short =
+        || files.open(name).and_then(|it| it.length_bytes()).is_ok_and(|it| it < length_bytes);
+    if error.kind() == io::ErrorKind::StorageFull && is_short() { Ok(()) } else { Err(error) }
+}
 
 /// Removes the spare segments of the previous process, except for one, which a full disk could not
 /// replace. Returns its new name, `spare-0`. A new log keeps no spare of another log.

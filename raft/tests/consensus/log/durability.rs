@@ -245,6 +245,21 @@ fn purged_segments_are_used_again_and_their_old_records_are_not_read() {
 }
 
 #[test]
+fn a_disk_that_fills_while_a_spare_segment_is_created_does_not_stop_the_log() {
+    let files = MemoryLogFiles::new();
+    let mut manual_log = ManualLog::open(&files).expect("a new log");
+    files.fill_during_next_create();
+    manual_log.driver.run_idle_work();
+    let entries = Vec::from_iter((1..=50).map(|index| entry(1, index, 1000)));
+    for entry in &entries {
+        manual_log.append(vec![entry.clone()]);
+        manual_log.sync();
+    }
+    assert!(files.bytes("spare-1").is_none(), "the short spare has become a segment");
+    assert_eq!(ManualLog::open(&files.fork(|| false)).expect("a valid log").all(), entries);
+}
+
+#[test]
 fn reads_are_bounded_in_bytes_but_give_at_least_one_entry() {
     let files = MemoryLogFiles::new();
     let mut manual_log = ManualLog::open(&files).expect("a new log");
