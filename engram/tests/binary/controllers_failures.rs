@@ -257,8 +257,7 @@ async fn replica_set_whose_pods_keep_failing_is_slowed_down() {
         .await;
     let began = std::time::Instant::now();
     cluster.create(&workload("ReplicaSet", "web")).await;
-    before_recheck(wait_until("replacements", async || cluster.count_pods("web").await >= 28))
-        .await;
+    wait_until("replacements", async || cluster.count_pods("web").await >= 28).await;
     assert!(cluster.count_pods("web").await as u64 <= 23 + began.elapsed().as_secs());
 }
 

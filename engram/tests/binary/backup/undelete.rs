@@ -209,18 +209,15 @@ async fn the_garbage_collector_and_quotas_follow_a_definition_to_its_next_versio
     apply(&kubectl, "{apiVersion: example.com/v2, kind: Widget, metadata: {name: x}}").await;
     create_dependent(&kubectl, "v2", "x", "new").await;
     kubectl.ok(&format!("delete {WIDGETS}/w")).await;
-    before_recheck(wait_until("the collection", async || {
-        !kubectl.ok("get secrets").await.contains("old")
-    }))
-    .await;
+    wait_until("the collection", async || !kubectl.ok("get secrets").await.contains("old")).await;
     kubectl.ok("get secret new").await;
     kubectl.ok(&format!("delete {WIDGETS}/x")).await;
     let mut limits = 6..;
-    before_recheck(wait_until("a recount", async || {
+    wait_until("a recount", async || {
         let hard = serde_json::json!({"spec": {"hard": {"pods": limits.next()}}});
         kubectl.ok(&format!("patch quota limit -p {hard}")).await;
         kubectl.ok("get quota").await.contains("com: 0/5")
-    }))
+    })
     .await;
 }
 
