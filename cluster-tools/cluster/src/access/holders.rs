@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result};
 use system::help;
 
-use super::revoke::{LATE_SERVERS, NODE_KEYS};
+use super::revoke::LATE_SERVERS;
 use super::store_clients::{self, CredentialsRecord, IssuedCertificate};
 use super::{kubeconfig, nodes};
 use crate::clock::{format_time, now_s};
@@ -78,7 +78,7 @@ async fn list_machines(
     if local.state.cluster.store_only {
         return Ok(rows);
     }
-    for name in store.list_names(NODE_KEYS, true).await? {
+    for name in nodes::list_names(local).await? {
         let is_server = servers.iter().any(|it| it.node.as_ref() == Some(&name));
         if revoked.find(HolderKind::Worker, &name).is_some() {
             rows.push(("worker", name, "UNFINISHED: repeat `engram cluster revoke`".to_owned()));

@@ -15,6 +15,7 @@ use crate::keys::{CaName, Keyring};
 use crate::revocation::HolderKind;
 use crate::token::NODE_TOKENS;
 
+const NODE_KEYS: &str = "/registry/minions/";
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 const TOKEN_TYPE: &str = "bootstrap.kubernetes.io/token";
 const EXTENSION_CAS: &str =
@@ -59,6 +60,22 @@ async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> 
     Ok(())
 }
 
+/// Returns whether the API server may keep objects outside the cluster's store.
+fn has_other_stores(local: &LocalServer) -> Result<bool> {
+    let flags = local.state.given.read_for(&local.state.server)?.apiserver_arg;
+    Ok(flags.iter().any(|flag| flag.replace('_', "-").contains("etcd-servers-overrides")))
+}
+
+/// Returns the names of all Nodes. It needs no quorum.
+pub(super) async fn list_names(local: &LocalServer) -> Result<Vec<String>> {
+    if !has_other_stores(local)? {
+        return local.store().await?.list_names(NODE_KEYS, true).await;
+    }
+    let list = connect(local).await?.get("/api/v1/nodes?resourceVersion=0").await?;
+    let nodes = list["items"].as_array().into_iter().flatten();
+    Ok(nodes.filter_map(|node| node["metadata"]["name"].as_str()).map(str::to_owned).collect())
+}
+
 /// Returns the IDs of possible join tokens.
 async fn list_token_ids(local: &LocalServer, api: &ClusterApi) -> Result<Vec<String>> {
     let mut ids = match api.get(&format!("{SECRETS}?fieldSelector=type%3D{TOKEN_TYPE}")).await {
@@ -67,14 +84,9 @@ async fn list_token_ids(local: &LocalServer, api: &ClusterApi) -> Result<Vec<Str
             let names = secrets.filter_map(|secret| secret["metadata"]["name"].as_str());
             names.filter_map(|it| it.strip_prefix("bootstrap-token-")).map(str::to_owned).collect()
         }
-        // One unreadable Secret fails the list. The store still has all names, unless
-        // `--etcd-servers-overrides` keeps the Secrets elsewhere.
+        // One unreadable Secret fails the list. The store still has all names.
         Err(error) => {
-            let flags = local.state.given.read_for(&local.state.server)?.apiserver_arg;
-            let moves_secrets = |flag: &String| {
-                flag.contains("overrides") && flag.to_lowercase().contains("secrets")
-            };
-            ensure!(!flags.iter().any(moves_secrets), error);
+            ensure!(!has_other_stores(local)?, error);
             local.store().await?.list_names(NODE_TOKENS, false).await?
         }
     };

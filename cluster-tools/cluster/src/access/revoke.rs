@@ -15,7 +15,6 @@ use crate::records::PREFIX;
 use crate::revocation::{HolderKind, Revocation};
 use crate::roster::list_known_servers;
 
-pub(super) const NODE_KEYS: &str = "/registry/minions/";
 pub(super) const LATE_SERVERS: &str = "A server of 0.3.0 accepts revoked certificates until it is \
     upgraded, and a server that is\ncut off until it is connected again. A stopped server catches \
     up when it starts.\n";
@@ -104,7 +103,7 @@ impl RevokeCommand {
         let prefix = match self.kind {
             HolderKind::User => format!("{PREFIX}{}", kubeconfig::RECORDS),
             HolderKind::Application => format!("{PREFIX}{}", store_clients::RECORDS),
-            HolderKind::Worker => NODE_KEYS.to_owned(),
+            HolderKind::Worker => return Ok(nodes::list_names(local).await?.contains(&self.name)),
         };
         Ok(local.store().await?.list_names(&prefix, true).await?.contains(&self.name))
     }

@@ -14,6 +14,7 @@ use tokio::net::TcpListener;
 use super::{OpenConnection, write};
 use crate::cluster::rig::{TestServer, start_cluster};
 use crate::cluster::security::read_pair;
+use crate::ctl::ctl;
 use crate::support::*;
 
 const API: u16 = 0;
@@ -236,13 +237,19 @@ async fn join_tokens_are_revoked_although_another_secret_is_damaged() {
 }
 
 #[tokio::test]
-async fn join_tokens_in_a_separate_store_are_revoked() {
+async fn workers_and_join_tokens_in_a_separate_store_are_revoked() {
     let (_folder, other) = new_member("").await;
-    let flag = format!("--etcd-servers-overrides=/secrets#http://127.0.0.1:{}", other.port);
+    let flag = format!("--etcd-servers-overrides=/*#http://127.0.0.1:{}", other.port);
     let [server] = start_cluster(&format!("--apiserver-arg={flag}")).await;
-    let joiner = create_joiner(&server).await;
-    server.ok("revoke worker w --unlisted --yes").await;
-    let renamed = request_worker(&open_admin(&server).await, &joiner, "other").await;
+    let (admin, joiner) = (open_admin(&server).await, create_joiner(&server).await);
+    let other = format!("--endpoints=127.0.0.1:{}", other.port);
+    ctl(&other, "put /registry/secrets/kube-system/bad garbage").await;
+    server.fails("revoke worker v --unlisted --yes", "repeat the command").await;
+    ctl(&other, "del /registry/secrets/kube-system/bad").await;
+    admin.api.create("/api/v1/nodes", &json!({"metadata": {"name": "w"}})).await.expect("a Node");
+    wait_until("the worker's row", async || server.ok("access").await.contains("its Node")).await;
+    server.ok("revoke worker w --yes").await;
+    let renamed = request_worker(&admin, &joiner, "other").await;
     assert!(matches!(renamed, Err(JoinError::Rejected(401, _))));
 }
 
