@@ -27,7 +27,12 @@ provides() { ls -dL "$@" >>"$state.new"; }
 
 require() {
   case $1 in
-    go) go -C "$root/jepsen-like-tests/rig/peers/etcd" list -m || unavailable "Go 1.26 or newer is needed (Debian: golang-go, if new enough)" ;;
+    go)
+      go -C "$root/jepsen-like-tests/rig/peers/etcd" list -m || unavailable "Go 1.26 or newer is needed (Debian: golang-go, if new enough)"
+      # Go compiles faster if it collects garbage less often, and writes no debug information.
+      GOFLAGS="-gcflags=all=-dwarf=false $(go env GOFLAGS)"
+      export GOFLAGS GOGC=400
+      ;;
     jdk) type java javac || unavailable "a JDK 17 or newer is needed (Debian: default-jdk-headless)" ;;
     maven) type mvn || unavailable "Maven is needed (Debian: maven)" ;;
     node) type node || unavailable "Node 18 or newer is needed (Debian: nodejs)" ;;

@@ -57,10 +57,10 @@ pub(crate) fn check(root: &Path) -> Result<bool> {
 pub(crate) fn test(root: &Path) -> Result<bool> {
     let mut report = StageReport::start();
     let mut provider = Provider::new(root, Tier::Test)?;
+    let mut prefetch = provider.prefetch()?;
     if !checks::source(root, &mut report) {
         return Ok(report.print());
     }
-    let mut prefetch = provider.prefetch()?;
     let is_built = report.check("build", || {
         let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
         Ok(run_program(root, "cargo", &tests)? && build_suites(root, "dev")?)

@@ -51,14 +51,14 @@ impl Provider {
         Ok(Self { script, tier, is_ci, rows, known: BTreeMap::new() })
     }
 
-    /// Starts to fetch the programs of `make test`, so that downloads overlap with compiling.
+    /// Starts to fetch the programs of `make test`, in the CPU time that compiling leaves.
     ///
     /// The output is dropped: [`Provider::provide`] repeats a fetch that has failed, and shows why.
     pub(crate) fn prefetch(&self) -> Result<Child> {
         let names = self.rows.iter().filter(|(_, in_test)| **in_test).map(|(name, _)| name);
         // `timeout` stops its whole process group when xtask exits after a failed check.
         let mut command = command_for("setpriv");
-        command.args(["--pdeathsig", "TERM", "--", "timeout", "0"]).arg(&self.script);
+        command.args(["--pdeathsig", "TERM", "--", "timeout", "0", "nice"]).arg(&self.script);
         command.args(names).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().context("running build/fetch.sh")
     }
