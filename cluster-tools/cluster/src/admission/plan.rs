@@ -1,4 +1,4 @@
-//! Decides whether a server may join, and which servers must make room for it.
+//! Decides whether a server may join, and which servers must be removed first.
 //!
 //! Invariants: a join removes only servers that were found to be gone, and a voter only if the
 //! request names it. While a voter is down, the grown cluster has a quorum without the new server.
