@@ -278,7 +278,7 @@ async fn probes_need_no_token_and_metrics_need_an_authorized_one() {
     assert!(anonymous.run("get --raw /metrics").await.1.contains("Forbidden"));
     let forged = kubectl.as_user(port + 200, "forged", "{token: wrong}");
     assert!(forged.run("get --raw /metrics").await.1.contains("logged in"));
-    let token = kubectl.ok("create token default").await;
+    let token = kubectl.default_token().await;
     let reader = kubectl.as_user(port + 200, "reader", &format!("{{token: {}}}", token.trim()));
     assert!(reader.run("get --raw /metrics").await.1.contains("Forbidden"));
     let binding = "--clusterrole=system:monitoring --serviceaccount=default:default";

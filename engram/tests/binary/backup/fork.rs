@@ -26,7 +26,7 @@ async fn a_fork_runs_the_workloads_but_calls_no_server_and_accepts_no_credential
     apply(&kubectl, &format!("{}\n---\n{webhook}", node("real"))).await;
     kubectl.ok("create deployment web --image=web").await;
     kubectl.ok("create secret generic vault --from-literal=key=abc").await;
-    let token = format!("{{token: {}}}", kubectl.ok("create token default").await.trim());
+    let token = format!("{{token: {}}}", kubectl.default_token().await.trim());
     let kubeconfig: serde_json::Value =
         serde_json::from_str(&kubectl.ok("config view --flatten -o json").await).unwrap();
     // kube-apiserver stores its `--service-node-port-range` like this.

@@ -76,7 +76,7 @@ async fn a_stateful_set_waits_for_a_claim_that_is_terminating_unreadable_or_reje
         rules: [{apiGroups: [past.engram.dev, apps], resources: ['*'], verbs: ['*']}]}";
     apply(&kubectl, role).await;
     kubectl.ok("create rolebinding sets --role=sets --serviceaccount=default:default").await;
-    let token = format!("{{token: {}}}", kubectl.ok("create token default").await.trim());
+    let token = format!("{{token: {}}}", kubectl.default_token().await.trim());
     kubectl.as_user(dev.port + 300, "ann", &token).until("auth can-i get sts", "yes").await;
     shell.fails(&format!("{undelete} --kubeconfig=dev/ann"), "a dependent that you may not").await;
     kubectl.ok("create quota none --hard=persistentvolumeclaims=0").await;

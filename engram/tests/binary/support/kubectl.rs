@@ -59,6 +59,12 @@ impl Kubectl {
         self.until_matches(line, wanted, |text| text.contains(wanted)).await;
     }
 
+    /// Returns a token of the default account, once its controller has created the account.
+    pub(crate) async fn default_token(&self) -> String {
+        self.until("get serviceaccounts -o name", "serviceaccount/default").await;
+        self.ok("create token default").await
+    }
+
     /// Waits until a JSONPath expression has exactly this value for an object.
     pub(crate) async fn until_field(&self, object: &str, path: &str, value: &str) {
         self.until(&format!("get {object} -o jsonpath=<{{{path}}}>"), &format!("<{value}>")).await;

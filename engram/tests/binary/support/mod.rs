@@ -53,8 +53,14 @@ pub(crate) async fn run_line(line: &str) -> (i32, String, String) {
 pub(crate) async fn dev_cluster(flags: &[&str]) -> (TempDir, Server, Kubectl) {
     let folder = tempfile::tempdir().expect("a folder");
     let (dev, _) = start_dev(folder.path(), free_ports(), flags).await;
-    let kubectl = Kubectl::new(&folder.path().join("kubeconfig"));
-    (folder, dev, kubectl)
+    let kubeconfig = folder.path().join("kubeconfig");
+    if !flags.contains(&"--no-kubernetes") {
+        // Pods and tokens need this account, which a controller creates after the ready message.
+        let account = "/api/v1/namespaces/default/serviceaccounts/default";
+        let connect = || api::Client::from_kubeconfig(dev.port + 300, &kubeconfig);
+        wait_until(account, async || connect().await.get(account).await.0 == 200).await;
+    }
+    (folder, dev, Kubectl::new(&kubeconfig))
 }
 
 /// Starts `engram dev`, and returns it with its ready message after checking that all

@@ -71,7 +71,7 @@ async fn rotate_cas([one, two]: &[TestServer; 2]) {
 
 async fn rotate_service_account_key([one, two]: &[TestServer; 2]) {
     let create_account = async |file| {
-        let token = one.kubectl().ok("create token default").await;
+        let token = one.kubectl().default_token().await;
         two.kubectl().as_user(two.port, file, &format!("{{token: {}}}", token.trim()))
     };
     let old = create_account("old").await;

@@ -102,7 +102,7 @@ async fn a_backup_from_a_rotation_restores_secrets_and_credentials_on_another_ma
     kubectl.ok("create secret generic before --from-literal=a=1").await;
     old.ok("rotate encryption-key --pause --yes").await;
     kubectl.ok("create secret generic during --from-literal=a=2").await;
-    let token = kubectl.ok("create token default").await;
+    let token = kubectl.default_token().await;
     old.ok("backup saved").await;
     old.kill().await;
 
