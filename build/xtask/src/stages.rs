@@ -85,14 +85,9 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
             Err(outcome) => skipped.push((suite.name, outcome)),
         }
     }
-    std::thread::scope(|scope| {
-        // rustdoc uses the CPU time that the suites leave while they wait for timers.
-        let rustdoc = scope.spawn(|| checks::rustdoc(root));
-        for (stage, outcome) in paired.iter().zip(lanes::run(root, &paired)) {
-            report.add(stage.name, outcome);
-        }
-        report.check("rustdoc", || rustdoc.join().unwrap_or(Ok(false)));
-    });
+    for (stage, outcome) in paired.iter().zip(lanes::run(root, &paired)) {
+        report.add(stage.name, outcome);
+    }
     for stage in alone {
         report.add(stage.name, run::run_counted(root, &stage));
     }
@@ -138,7 +133,6 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
         if !checks::source(root, &mut report) {
             return Ok(report.print());
         }
-        report.check("rustdoc", || checks::rustdoc(root));
         let documentation = cargo_tests::documentation_stage();
         report.add(documentation.name, run::run_counted(root, &documentation));
     }

@@ -26,6 +26,7 @@ const fn on_nodes(name: &'static str, minutes: u64, arguments: &'static str) -> 
 /// and the arguments for `make long`.
 pub(crate) const SUITES: &[Suite] = &[
     script("linters", 5, "build/lint.sh --all").needs("linters").sample("build/lint.sh"),
+    script("rustdoc", 5, "build/rustdoc.sh"),
     script("fetch command", 1, "build/fetch/test.sh").whole_in_test(),
     script("cargo-deny", 1, "build/deny.sh --advisories")
         .needs("cargo-deny")
