@@ -13,6 +13,8 @@ if [ "${CI:-}" = true ]; then
     CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-1}
   fi
   export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+  # Several units for each crate pay off only in an incremental build.
+  [ "$CARGO_INCREMENTAL" != 0 ] || export CARGO_PROFILE_DEV_CODEGEN_UNITS=${CARGO_PROFILE_DEV_CODEGEN_UNITS:-1}
   # A panic names its line without debug information, and compiling is faster.
   export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG:-false}
 fi

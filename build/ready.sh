@@ -53,7 +53,7 @@ wheel_libclang() {
 need cargo "install Rust 1.95 or newer, https://rustup.rs"
 need g++ "install g++ 12 or newer"
 if [ "${ENGRAM_BUILD:-}" = dev ] && [ ! -e "$ENGRAM_TARGET_DIR/debug/engram" ]; then
-  say "the first build of the binary takes about 14 minutes on two cores"
+  say "the first build of the binary takes about 18 minutes on two cores"
   [ -e "$ROCKSDB_LIB_DIR/librocksdb.a" ] || command -v micromamba >/dev/null ||
     say "compiling RocksDB takes 7 more; with micromamba, it is downloaded instead"
 fi

@@ -17,6 +17,7 @@ const CONTAINER_LISTS: [&str; 3] = ["initContainers", "containers", "ephemeralCo
 pub(super) struct AlwaysPullImages;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for AlwaysPullImages {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, _: Phase) -> bool {
         request.writes("", "pods")

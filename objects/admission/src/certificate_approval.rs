@@ -12,6 +12,7 @@ use schema::Value;
 pub(super) struct CertificateApproval;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for CertificateApproval {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating

@@ -12,6 +12,7 @@ use schema::Value;
 pub(super) struct CertificateSigning;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for CertificateSigning {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating && request.updates(GROUP, "certificatesigningrequests", "status")

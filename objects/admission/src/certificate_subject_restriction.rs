@@ -18,6 +18,7 @@ const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 pub(super) struct CertificateSubjectRestriction;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for CertificateSubjectRestriction {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating && request.creates(GROUP, "certificatesigningrequests")

@@ -13,6 +13,7 @@ use schema::Value;
 pub(super) struct ClusterTrustBundleAttest;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for ClusterTrustBundleAttest {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating && request.writes(GROUP, "clustertrustbundles")

@@ -17,6 +17,7 @@ const CLASSES: ResourceId = ("networking.k8s.io", "v1", "ingressclasses");
 pub(super) struct DefaultIngressClass;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for DefaultIngressClass {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating && request.creates("networking.k8s.io", "ingresses")

@@ -17,6 +17,7 @@ pub(super) const STORAGE_CLASSES: ResourceId = ("storage.k8s.io", "v1", "storage
 pub(super) struct DefaultStorageClass;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for DefaultStorageClass {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating && request.creates("", "persistentvolumeclaims")

@@ -13,6 +13,7 @@ use serde_json::json;
 pub(super) struct DefaultTolerationSeconds;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for DefaultTolerationSeconds {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating && request.writes("", "pods")

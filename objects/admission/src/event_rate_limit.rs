@@ -84,6 +84,7 @@ impl EventRateLimit {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for EventRateLimit {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating && request.writes("", "events") && !request.dry_run

@@ -16,6 +16,7 @@ use values::usage::is_extended;
 pub(super) struct ExtendedResourceToleration;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for ExtendedResourceToleration {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating && request.writes("", "pods")

@@ -105,6 +105,7 @@ impl ImagePolicy {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for ImagePolicyWebhook {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating

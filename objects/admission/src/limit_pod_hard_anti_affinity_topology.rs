@@ -13,6 +13,7 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 pub(super) struct LimitPodHardAntiAffinityTopology;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for LimitPodHardAntiAffinityTopology {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating && request.writes("", "pods")

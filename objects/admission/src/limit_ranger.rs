@@ -50,6 +50,7 @@ impl LimitTarget {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for LimitRanger {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         match LimitTarget::for_request(request) {

@@ -23,6 +23,7 @@ const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
 pub(super) struct NamespaceLifecycle;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for NamespaceLifecycle {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         let target = request.target;

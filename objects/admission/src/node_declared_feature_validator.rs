@@ -17,6 +17,7 @@ const INIT_CONTAINERS: &str = "InPlacePodVerticalScalingInitContainers";
 pub(super) struct NodeDeclaredFeatureValidator;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for NodeDeclaredFeatureValidator {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating

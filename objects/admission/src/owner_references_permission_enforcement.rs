@@ -27,6 +27,7 @@ const ANY_FINALIZERS: ActedOn<'static> = ActedOn {
 pub(super) struct OwnerReferencesPermissionEnforcement;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for OwnerReferencesPermissionEnforcement {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating

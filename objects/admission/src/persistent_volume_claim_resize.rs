@@ -14,6 +14,7 @@ use super::default_storage_class::{STORAGE_CLASSES, class_of};
 pub(super) struct PersistentVolumeClaimResize;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for PersistentVolumeClaimResize {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating && request.updates("", "persistentvolumeclaims", "")

@@ -58,6 +58,7 @@ impl PodNodeSelector {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for PodNodeSelector {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, _: Phase) -> bool {
         request.creates("", "pods")

@@ -15,6 +15,7 @@ use super::NODES;
 pub(super) struct PodResizeValidator;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for PodResizeValidator {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating && request.updates("", "pods", "resize")

@@ -36,6 +36,7 @@ impl PodTolerationRestriction {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for PodTolerationRestriction {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, _: Phase) -> bool {
         request.writes("", "pods")

@@ -18,6 +18,7 @@ const LABELS: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes
 pub(super) struct PodTopologyLabels;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for PodTopologyLabels {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating

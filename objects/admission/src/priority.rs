@@ -21,6 +21,7 @@ const GLOBAL_DEFAULT: &str = "globalDefault";
 pub(super) struct Priority;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for Priority {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         match phase {

@@ -18,6 +18,7 @@ const NAME: &str = "runtimeClassName";
 pub(super) struct RuntimeClass;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for RuntimeClass {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, _: Phase) -> bool {
         request.creates("", "pods")

@@ -35,6 +35,7 @@ const CONTAINERS: [&str; 2] = ["initContainers", "containers"];
 pub(super) struct ServiceAccount;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for ServiceAccount {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         request.creates("", "pods")

@@ -12,6 +12,7 @@ use schema::Value;
 pub(super) struct StorageObjectInUseProtection;
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for StorageObjectInUseProtection {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating

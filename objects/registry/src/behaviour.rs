@@ -123,4 +123,5 @@ pub trait Behaviour: Send + Sync {
 pub(crate) struct Generic;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for Generic {}

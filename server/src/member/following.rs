@@ -91,6 +91,7 @@ impl FollowingMember {
 }
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl LocalMember for FollowingMember {
     fn leader_term(&self) -> Option<u64> {
         let leadership = self.member().leadership();

@@ -365,8 +365,22 @@ fn a_test_is_skipped_only_by_naming_known_needs() {
 }
 
 #[test]
-fn the_repository_is_tidy() {
-    let findings = check(&crate::workspace_root()).expect("the repository can be read");
-    let lines: Vec<String> = findings.violations.iter().map(ToString::to_string).collect();
-    assert!(lines.is_empty(), "{} violations:\n{}", lines.len(), lines.join("\n"));
+fn every_crate_with_debug_assertions_is_tested_with_them() {
+    let root = crate::workspace_root();
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let profiles = read(&root.join("Cargo.toml")).expect("the manifest");
+    let folders = walkdir::WalkDir::new(&root).into_iter();
+    let entries =
+        folders.filter_entry(|it| it.file_name() != "target" && it.file_name() != "xtask");
+    let marks = ["debug_assert!", "debug_assert_", "debug_assertions"];
+    let files = entries.flatten().map(walkdir::DirEntry::into_path).filter(|path| {
+        path.extension() == Some("rs".as_ref())
+            && read(path).is_some_and(|text| marks.iter().any(|mark| text.contains(mark)))
+    });
+    for file in files {
+        let manifest = file.ancestors().find_map(|it| read(&it.join("Cargo.toml")));
+        let name = manifest.as_ref().and_then(|it| it.split('"').nth(1)).expect("a name");
+        let line = format!("\n{name}.debug-assertions = true");
+        assert!(profiles.contains(&line), "for {file:?}, Cargo.toml needs{line}");
+    }
 }

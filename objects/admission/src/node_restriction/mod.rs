@@ -57,6 +57,7 @@ impl From<String> for NodeRejection {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for NodeRestriction {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Mutating

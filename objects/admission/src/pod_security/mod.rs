@@ -69,6 +69,7 @@ impl PodSubject {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for PodSecurity {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         phase == Phase::Validating

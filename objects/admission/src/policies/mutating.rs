@@ -42,6 +42,7 @@ impl MutatingAdmissionPolicy {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for MutatingAdmissionPolicy {
     fn handles(
         &self,

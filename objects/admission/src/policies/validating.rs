@@ -45,6 +45,7 @@ struct Enforcement {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for ValidatingAdmissionPolicy {
     fn handles(
         &self,

@@ -75,6 +75,7 @@ impl ResourceQuota {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for ResourceQuota {
     fn handles(&self, _: ClusterView<'_>, request: &AdmissionAttributes<'_>, phase: Phase) -> bool {
         let target = request.target;

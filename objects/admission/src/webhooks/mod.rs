@@ -98,6 +98,7 @@ impl KnownWebhooks {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for MutatingAdmissionWebhook {
     fn handles(
         &self,
@@ -126,6 +127,7 @@ impl Plugin for MutatingAdmissionWebhook {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Plugin for ValidatingAdmissionWebhook {
     fn handles(
         &self,

@@ -211,6 +211,7 @@ impl EncryptedStorage {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Storage for EncryptedStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let mut got = self.inner.get(key).await?;

@@ -79,6 +79,7 @@ impl Drop for RunningRequest<'_> {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Storage for MeasuredStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         self.measure("get", self.inner.get(key)).await

@@ -206,6 +206,7 @@ fn stored(key: &str, versions: &[KeyVersion], at: Revision) -> Option<StoredValu
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Storage for MemoryStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let state = self.shared.state.lock();

@@ -176,6 +176,7 @@ impl Breakable {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Storage for Breakable {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         self.check_read()?;

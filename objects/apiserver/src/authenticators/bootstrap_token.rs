@@ -26,6 +26,7 @@ pub(crate) struct BootstrapTokenCheck {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl TokenCheck for BootstrapTokenCheck {
     async fn owner(
         &self,

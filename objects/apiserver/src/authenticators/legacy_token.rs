@@ -67,6 +67,7 @@ impl<'a> LegacyClaims<'a> {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl TokenCheck for LegacyTokenCheck {
     async fn owner(
         &self,

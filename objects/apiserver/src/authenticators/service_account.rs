@@ -28,6 +28,7 @@ pub(crate) struct AccountTokenCheck {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl TokenCheck for AccountTokenCheck {
     async fn owner(
         &self,

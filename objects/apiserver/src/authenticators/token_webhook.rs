@@ -66,6 +66,7 @@ impl TokenWebhook {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl TokenCheck for TokenWebhook {
     async fn owner(
         &self,

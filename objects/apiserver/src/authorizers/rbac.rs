@@ -70,6 +70,7 @@ impl Rbac {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Authorizer for Rbac {
     fn name(&self) -> &'static str {
         "rbac"

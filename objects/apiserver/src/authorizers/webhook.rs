@@ -144,6 +144,7 @@ impl AccessWebhook {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl RemoteAuthorizer for AccessWebhook {
     fn name(&self) -> &str {
         &self.name

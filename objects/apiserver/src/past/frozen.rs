@@ -47,6 +47,7 @@ fn reject_write<T>() -> Result<T, StorageError> {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Storage for FrozenStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let stored = self

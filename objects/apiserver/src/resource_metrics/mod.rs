@@ -55,6 +55,7 @@ pub(crate) fn serve(registry: &Registry) {
 struct SimulatedMetrics;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for SimulatedMetrics {
     async fn get(
         &self,

@@ -43,6 +43,7 @@ fn open_image_backend(policy: ImagePolicy) -> Result<Arc<dyn ImageReviewer>, Con
 }
 
 #[async_trait]
+#[outline::bodies]
 impl ImageReviewer for ImageBackend {
     async fn review(&self, spec: Value) -> Result<Arc<ImageVerdict>, ImageReviewError> {
         let ImagePolicy { allow_ttl, deny_ttl, .. } = self.policy;

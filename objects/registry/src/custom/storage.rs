@@ -93,6 +93,7 @@ fn parse(value: &[u8]) -> Value {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Storage for VersionStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let mut got = self.inner.get(key).await?;

@@ -23,6 +23,7 @@ pub(super) struct BindingAccess {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for PolicyAccess {
     async fn validate(
         &self,
@@ -58,6 +59,7 @@ impl Behaviour for PolicyAccess {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for BindingAccess {
     async fn validate(
         &self,

@@ -49,6 +49,7 @@ pub(crate) const KIND: Kind = Kind {
 struct PodCertificateRequestBehaviour;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for PodCertificateRequestBehaviour {
     async fn validate_status(
         &self,

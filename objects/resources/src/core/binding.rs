@@ -14,6 +14,7 @@ pub(crate) const KIND: Kind = Kind { behaviour: &BindingBehaviour, ..Kind::of(""
 struct BindingBehaviour;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for BindingBehaviour {
     async fn create(
         &self,

@@ -45,6 +45,7 @@ pub(crate) const KIND: Kind = Kind {
 struct Volumes;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for Volumes {
     /// Records the time of a change of phase, unless the client gives a new time.
     fn prepare_subresource(&self, registry: &Registry, new: &mut Value, old: &Value) {

@@ -28,6 +28,7 @@ pub(super) struct Roles;
 pub(super) struct RoleBindings;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for Roles {
     async fn authorize(
         &self,
@@ -65,6 +66,7 @@ impl Behaviour for Roles {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for RoleBindings {
     async fn authorize(
         &self,

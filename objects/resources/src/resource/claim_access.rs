@@ -29,6 +29,7 @@ pub(super) struct ClaimAccess {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for ClaimAccess {
     async fn validate(
         &self,

@@ -118,6 +118,7 @@ fn check_client(client: &mut Client) -> Result<(), &'static str> {
 }
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Admin for AdminService {
     async fn overview(
         &self,

@@ -50,6 +50,7 @@ type Header = Option<pb::ResponseHeader>;
 macro_rules! auth_service {
     ($($method:ident, $request:ident, $response:ident, $command:ident;)+ => $($rest:tt)+) => {
         #[tonic::async_trait]
+        #[outline::bodies]
         impl Auth for AuthService {
             $(async fn $method(
                 &self,

@@ -53,6 +53,7 @@ fn membership_status(error: ServeError) -> Status {
 }
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Cluster for ClusterService {
     async fn member_add(
         &self,

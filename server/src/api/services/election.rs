@@ -24,6 +24,7 @@ pub(crate) struct ElectionService(pub(crate) Arc<Member>);
 type Leaders = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Election for ElectionService {
     async fn campaign(
         &self,

@@ -28,6 +28,7 @@ fn health_response(serves: bool) -> HealthCheckResponse {
 }
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Health for HealthService {
     /// Compat: etcd reports only overall health, not that of single services.
     async fn check(

@@ -44,6 +44,7 @@ impl KvService {
 }
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Kv for KvService {
     async fn range(&self, request: Request<RangeRequest>) -> RpcResult<spliced::RangeResponse> {
         let delivery = long_response::ResponseDelivery::for_request(&request);

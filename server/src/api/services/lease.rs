@@ -33,6 +33,7 @@ pub(crate) struct LeaseService(pub(crate) Arc<Member>);
 type KeepAlives = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Lease for LeaseService {
     async fn lease_grant(
         &self,

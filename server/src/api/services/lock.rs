@@ -17,6 +17,7 @@ use crate::member::Member;
 pub(crate) struct LockService(pub(crate) Arc<Member>);
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Lock for LockService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         lock(&self.0, request).await.map(Response::new).map_err(with_unknown_code)

@@ -37,6 +37,7 @@ impl MaintenanceService {
 }
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Maintenance for MaintenanceService {
     async fn alarm(
         &self,

@@ -38,6 +38,7 @@ pub(super) const NO_WATCH: i64 = -1;
 type WatchResponses = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
+#[outline::bodies]
 impl Watch for WatchService {
     type WatchStream = WatchResponses;
 

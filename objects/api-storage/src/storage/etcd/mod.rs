@@ -148,6 +148,7 @@ impl StorageParts {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Storage for EtcdStorage {
     async fn get(&self, key: &str) -> Result<KeyState, StorageError> {
         let response = self.0.range(self.0.keys.get(key)).await?;

@@ -88,6 +88,7 @@ impl OidcTokenCheck {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl TokenCheck for OidcTokenCheck {
     async fn owner(
         &self,

@@ -359,6 +359,7 @@ fn edges_of(resource: &'static str, object: &Object) -> Vec<(RelatedObject, Rela
 }
 
 #[async_trait]
+#[outline::bodies]
 impl Authorizer for NodeAuthorizer {
     fn name(&self) -> &'static str {
         "node"

@@ -134,6 +134,7 @@ impl ConversionWebhook {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl VersionConverter for ConversionWebhook {
     async fn convert(
         &self,

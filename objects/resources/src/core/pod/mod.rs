@@ -126,6 +126,7 @@ pub(crate) const KIND: Kind = Kind {
 struct PodBehaviour;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for PodBehaviour {
     async fn create(
         &self,

@@ -77,6 +77,7 @@ pub(crate) const KIND: Kind = Kind {
 struct Services;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for Services {
     fn default_stored(&self, service: &mut Value, primary: IpFamily) {
         edit::with(service, "spec", |spec| ip_families::default_stored(spec, primary));

@@ -22,6 +22,7 @@ const SERVICE_LABEL: &str = "kubernetes.io/service-name";
 pub struct ServiceResolver<'a>(pub &'a Registry);
 
 #[async_trait]
+#[outline::bodies]
 impl FindEndpoint for ServiceResolver<'_> {
     async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError> {
         let registry = self.0;
@@ -66,6 +67,7 @@ impl From<Weak<Registry>> for WeakServiceResolver {
 }
 
 #[async_trait]
+#[outline::bodies]
 impl FindEndpoint for WeakServiceResolver {
     async fn endpoint(&self, service: &ServicePort) -> Result<(String, u16), CallError> {
         // The request under admission holds the registry, so this error is only a safeguard.

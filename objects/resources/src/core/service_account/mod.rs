@@ -43,6 +43,7 @@ fn warnings(new: &Value, old: Option<&Value>) -> Vec<String> {
 struct Accounts;
 
 #[async_trait]
+#[outline::bodies]
 impl Behaviour for Accounts {
     async fn create(
         &self,
