@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use api_storage::encryption::EncryptedStorage;
+use api_storage::storage::Storage;
 use components::controllers::watchdog::Watchdog;
 use server::Member;
 use tokio::sync::{mpsc, watch};
@@ -33,6 +34,8 @@ pub(crate) struct ServerContext {
     pub(crate) member: OnceLock<Arc<Member>>,
     /// The storage of the API server, once that has started.
     pub(crate) encrypted_storage: OnceLock<EncryptedStorage>,
+    /// The storage that holds the Secrets, which may be a separate store.
+    pub(crate) secrets_storage: OnceLock<Arc<dyn Storage>>,
     pub(crate) repair: watch::Sender<server::RepairProgress>,
     pub(crate) stage: watch::Sender<StartStage>,
     /// The manifests that are not applied, each with its file and the cause.

@@ -25,6 +25,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::access::SECRETS_FOLDER;
 use super::context::{PROGRESS_INTERVAL, ServerContext, StartStage};
 use super::keys::{CaName, Keyring};
 use super::manifests;
@@ -115,6 +116,10 @@ async fn start_apiserver(
     let storage = store.connect(&mut options, Some(local)).await?;
     if let Some(encrypted) = &options.kms_check {
         context.encrypted_storage.get_or_init(|| encrypted.clone());
+        let mut others = options.other_stores.iter();
+        let other = others.find(|(folders, _)| folders.iter().any(|it| it == SECRETS_FOLDER));
+        let secrets = other.map_or(&storage, |(_, other)| other);
+        context.secrets_storage.get_or_init(|| Arc::clone(secrets));
     }
     let server = serve::serve_connections(options, storage, connections)?;
     while timeout(PROGRESS_INTERVAL, server.ready()).await.is_err() {

@@ -27,7 +27,7 @@ pub(crate) use kubeconfig::KubeconfigCommand;
 pub(crate) use renewal::{certificate_expiry_s, keep_renewed};
 pub(crate) use revoke::RevokeCommand;
 pub(crate) use rotate::RotateCommand;
-pub(crate) use secrets::encrypt_adopted_secrets;
+pub(crate) use secrets::{SECRETS_FOLDER, encrypt_adopted_secrets};
 
 /// Accepts a name or a prefix that is not empty and hides no character.
 fn parse_plain_text(text: &str) -> anyhow::Result<String> {

@@ -60,20 +60,18 @@ async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> 
     Ok(())
 }
 
-/// Returns whether the API server may keep objects outside the cluster's store.
-fn has_other_stores(local: &LocalServer) -> Result<bool> {
+/// Returns whether `--etcd-servers-overrides` may keep a core resource in a separate store.
+fn may_be_elsewhere(local: &LocalServer, resource: &str) -> Result<bool> {
     let flags = local.state.given.read_for(&local.state.server)?.apiserver_arg;
-    Ok(flags.iter().any(|flag| flag.replace('_', "-").contains("etcd-servers-overrides")))
+    Ok(flags.iter().any(|flag| flag.contains("/*#") || flag.contains(&format!("/{resource}#"))))
 }
 
-/// Returns the names of all Nodes. It needs no quorum.
+/// Returns the names of all Nodes. It needs no quorum if they are in the cluster's store.
 pub(super) async fn list_names(local: &LocalServer) -> Result<Vec<String>> {
-    if !has_other_stores(local)? {
-        return local.store().await?.list_names(NODE_KEYS, true).await;
+    if may_be_elsewhere(local, "nodes")? {
+        return list_matching(local, |_| true).await;
     }
-    let list = connect(local).await?.get("/api/v1/nodes?resourceVersion=0").await?;
-    let nodes = list["items"].as_array().into_iter().flatten();
-    Ok(nodes.filter_map(|node| node["metadata"]["name"].as_str()).map(str::to_owned).collect())
+    local.store().await?.list_names(NODE_KEYS, true).await
 }
 
 /// Returns the IDs of possible join tokens.
@@ -86,7 +84,7 @@ async fn list_token_ids(local: &LocalServer, api: &ClusterApi) -> Result<Vec<Str
         }
         // One unreadable Secret fails the list. The store still has all names.
         Err(error) => {
-            ensure!(!has_other_stores(local)?, error);
+            ensure!(!may_be_elsewhere(local, "secrets")?, error);
             local.store().await?.list_names(NODE_TOKENS, false).await?
         }
     };
@@ -158,6 +156,16 @@ pub(super) async fn remove_worker(local: &LocalServer, name: &str) -> Result<()>
 
 /// Returns the names of the nodes that match, except for revoked workers.
 async fn find_nodes(local: &LocalServer, matches: impl Fn(&Value) -> bool) -> Result<Vec<String>> {
+    let mut names = list_matching(local, matches).await?;
+    let revoked = deny_list::read(local, &local.store().await?).await?;
+    names.retain(|name| revoked.find(HolderKind::Worker, name).is_none());
+    Ok(names)
+}
+
+async fn list_matching(
+    local: &LocalServer,
+    matches: impl Fn(&Value) -> bool,
+) -> Result<Vec<String>> {
     let (api, mut names, mut token) = (connect(local).await?, Vec::new(), String::new());
     loop {
         let page = api.get(&format!("/api/v1/nodes?limit=50&continue={token}")).await?;
@@ -165,8 +173,6 @@ async fn find_nodes(local: &LocalServer, matches: impl Fn(&Value) -> bool) -> Re
         names.extend(nodes.filter_map(|node| node["metadata"]["name"].as_str().map(str::to_owned)));
         token = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
         if token.is_empty() {
-            let revoked = deny_list::read(local, &local.store().await?).await?;
-            names.retain(|name| revoked.find(HolderKind::Worker, name).is_none());
             return Ok(names);
         }
     }

@@ -16,6 +16,7 @@ use crate::folder::LocalServer;
 use crate::keys::Keyring;
 use crate::management::reject;
 
+pub(crate) const SECRETS_FOLDER: &str = "/secrets/";
 pub(super) const REWRITE_CALL: &str = "v1/rewrite-secrets";
 /// The number of Secrets that are rewritten at the same time. Each may have a megabyte.
 const PAGE_SECRETS: usize = 16;
@@ -56,10 +57,10 @@ pub(super) async fn rewrite_page(
     context: &ServerContext,
     start: Option<String>,
 ) -> Result<RewrittenPage> {
-    let storage = context.encrypted_storage.get().context("the server has no API server")?;
+    let storage = context.secrets_storage.get().context("the server has no API server")?.as_ref();
     let (start, revision) = (start.as_deref(), Revision::NONE);
     let page = storage
-        .page(PageRequest { prefix: "/secrets/", start, limit: PAGE_SECRETS, revision })
+        .page(PageRequest { prefix: SECRETS_FOLDER, start, limit: PAGE_SECRETS, revision })
         .await?;
     let next = page.items.last().filter(|_| page.more).map(|last| format!("{}\0", last.key));
     let outcomes =
@@ -67,7 +68,7 @@ pub(super) async fn rewrite_page(
     Ok(RewrittenPage { stale: outcomes.into_iter().filter(|was_stale| *was_stale).count(), next })
 }
 
-async fn rewrite_if_stale(storage: &impl Storage, secret: StoredValue) -> Result<bool> {
+async fn rewrite_if_stale(storage: &dyn Storage, secret: StoredValue) -> Result<bool> {
     if let Some(fault) = secret.decryption_fault() {
         return reject(format!(
             "cannot decrypt /registry{}: {fault}; restore or delete it",

@@ -225,7 +225,9 @@ async fn revoked_worker_loses_its_certificate_its_pods_tokens_and_its_name() {
 
 #[tokio::test]
 async fn join_tokens_are_revoked_although_another_secret_is_damaged() {
-    let [server] = start_cluster("").await;
+    let (_folder, other) = new_member("").await;
+    let flag = format!("--etcd-servers-overrides=/events#http://127.0.0.1:{}", other.port);
+    let [server] = start_cluster(&format!("--apiserver-arg={flag}")).await;
     let admin = open_admin(&server).await;
     let joiner = create_joiner(&server).await;
     admin.api.create("/api/v1/nodes", &json!({"metadata": {"name": "w"}})).await.expect("a Node");
@@ -251,6 +253,16 @@ async fn workers_and_join_tokens_in_a_separate_store_are_revoked() {
     server.ok("revoke worker w --yes").await;
     let renamed = request_worker(&admin, &joiner, "other").await;
     assert!(matches!(renamed, Err(JoinError::Rejected(401, _))));
+}
+
+#[tokio::test]
+async fn secrets_in_a_separate_store_are_encrypted_with_a_new_key() {
+    let (_folder, other) = new_member("").await;
+    let flag = format!("--etcd-servers-overrides=/secrets#http://127.0.0.1:{}", other.port);
+    let [server] = start_cluster(&format!("--apiserver-arg={flag}")).await;
+    create_joiner(&server).await;
+    let report = server.ok("rotate encryption-key --yes").await;
+    assert!(report.contains("Secrets rewritten: 1."), "{report}");
 }
 
 #[tokio::test]
