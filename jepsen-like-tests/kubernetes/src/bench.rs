@@ -52,8 +52,8 @@ struct Figure {
     unit: &'static str,
 }
 
-/// Measures both sides and prints the table. Returns the number of rows.
-pub async fn run(programs: &Programs, folder: &Path, plan: ApiBenchPlan) -> Result<usize> {
+/// Measures both sides and prints the table.
+pub async fn run(programs: &Programs, folder: &Path, plan: ApiBenchPlan) -> Result<()> {
     rig::raise_file_limit();
     let mut rounds = [Vec::new(), Vec::new()];
     for round in 0..plan.rounds.get() {
@@ -84,7 +84,7 @@ pub async fn run(programs: &Programs, folder: &Path, plan: ApiBenchPlan) -> Resu
             cell(engram)
         );
     }
-    Ok(upstream.len().min(engram.len()))
+    Ok(())
 }
 
 /// The API server flags that production clusters use.

@@ -324,8 +324,8 @@ async fn run(suite: Suite) -> Result<()> {
                 replicas,
                 large_percent,
             };
-            let rows = bench::run(&programs, tempfile::tempdir()?.path(), plan).await?;
-            finish("Kubernetes bench", rows as u64, 0, "engram-kubernetes bench")
+            bench::run(&programs, tempfile::tempdir()?.path(), plan).await?;
+            finish("Kubernetes bench", 1, 0, "engram-kubernetes bench")
         }
         Suite::Record { paths, check: true } => record::run(&programs, &paths, Check).await,
         Suite::Record { paths, .. } => record::run(&programs, &paths, Record).await,

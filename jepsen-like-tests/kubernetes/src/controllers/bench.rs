@@ -62,7 +62,7 @@ pub async fn run(programs: &Programs, sizes: &BenchSizes) -> Result<()> {
         println!("| {name:<44} | {left:>12} | {right:>12} | {:>6.2} |", engram / upstream);
     }
     let again = "engram-kubernetes bench-controllers";
-    rig::finish("controllers bench", upstream.len() as u64, 0, again)
+    rig::finish("controllers bench", 1, 0, again)
 }
 
 /// Starts a cluster with ready nodes and without controllers. The nodes run in the side's last
