@@ -51,7 +51,7 @@ lint_go() {
     echo "$1: only build/lint.sh --all runs go vet here"
   else
     # These are the settings of build/fetch.sh, so Go's build cache has most packages already.
-    findings=$(CGO_ENABLED=0 go -C "${1%/*}" vet -trimpath . 2>&1) && return
+    findings=$(CGO_ENABLED=0 go -C "${1%/*}" vet -trimpath -gcflags=all=-dwarf=false . 2>&1) && return
     # go vet reads the whole package. Findings in its exempt files do not count.
     ! grep -vE "^#|(^|/)($(sed -n "s|^${1%/*}/||p" <<<"$exempt" | paste -sd'|')):[0-9]+:[0-9]+: " <<<"${findings:-go vet failed}"
   fi

@@ -11,7 +11,8 @@ ln -s "$engram" "$assets/kube-apiserver"
 cd "$here"
 status=0
 # These are the settings of build/fetch.sh, so Go's cache has most packages already.
-CGO_ENABLED=0 KUBEBUILDER_ASSETS=$assets go test -trimpath -vet=off -count=1 -v . | tee "$assets/log" || status=$?
+CGO_ENABLED=0 KUBEBUILDER_ASSETS=$assets go test -trimpath -gcflags=all=-dwarf=false -vet=off -count=1 -v . |
+  tee "$assets/log" || status=$?
 count() { grep -c -- "--- $1" "$assets/log" || true; }
 echo "suite envtest: $(count PASS) passed, $(count FAIL) failed"
 exit "$status"
