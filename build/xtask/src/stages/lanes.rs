@@ -11,7 +11,7 @@ use anyhow::Result;
 use super::run::{Stage, StageOutcome, run_counted_into};
 
 /// How many stages run at the same time.
-const LANES: usize = 4;
+const LANES: usize = 3;
 
 /// Runs the stages and returns their outcomes in the same order.
 pub(super) fn run(root: &Path, stages: &[Stage]) -> Vec<Result<StageOutcome>> {
