@@ -262,7 +262,9 @@ async fn secrets_in_a_separate_store_are_encrypted_with_a_new_key() {
     let [server] = start_cluster(&format!("--apiserver-arg={flag}")).await;
     create_joiner(&server).await;
     let report = server.ok("rotate encryption-key --yes").await;
-    assert!(report.contains("Secrets rewritten: 1."), "{report}");
+    let list = open_admin(&server).await.api.get("/api/v1/secrets").await.expect("a list");
+    let count = list["items"].as_array().map_or(0, Vec::len);
+    assert!(count > 0 && report.contains(&format!("Secrets rewritten: {count}.")), "{report}");
 }
 
 #[tokio::test]
