@@ -38,7 +38,7 @@ pub(crate) const SUITES: &[Suite] = &[
     // JSON.
     store("differential", 10, "diff --requests 7000").sample("diff").in_release(),
     store("authentication", 3, "auth --requests 2000").sample("auth --requests 150").in_release(),
-    store("etcdctl transcripts", 1, "etcdctl").whole_in_test().in_release(),
+    store("etcdctl transcripts", 1, "etcdctl").whole_in_test().in_release().alone(),
     store("bad input", 5, "bad-input --scale 10").sample("bad-input").in_release().alone(),
     store("snapshots", 4, "snapshots --keys 20000").sample("snapshots").in_release(),
     store("ctl beside etcdctl", 1, "ctl").whole_in_test().in_release(),

@@ -41,7 +41,6 @@ impl MemberSpecifics {
         let lines = output.lines().map(|text| {
             let text = mask_server_numbers(&self.mask_ids_and_urls(&mask_log_line(text)));
             let text = if grants { mask_number(&text, "ID") } else { text };
-            let text = if is(&["lease", "timetolive"]) { mask_countdown(text) } else { text };
             let text = if identifies { self.widen_border(&text) } else { text };
             let words = text.split_whitespace().map(|word| mask_word(&self.leases, word));
             let words = words.collect::<Vec<_>>().join(" ");
@@ -79,15 +78,6 @@ impl MemberSpecifics {
 /// Returns the table border for an ID column, including one space of padding on each side.
 fn border_of(digits: usize) -> String {
     "─".repeat(digits + 2)
-}
-
-/// Masks the first seconds that a lease of 600 s has lost, because the two servers do not receive
-/// their requests at the same instant. Any other remaining time must be equal.
-fn mask_countdown(text: String) -> String {
-    (580..600).fold(text, |text, left| {
-        let names = ["remaining(", "\"ttl\":", "\"TTL\" : "].iter();
-        names.fold(text, |text, name| text.replace(&format!("{name}{left}"), &format!("{name}599")))
-    })
 }
 
 fn mask_server_numbers(text: &str) -> String {
