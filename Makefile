@@ -85,8 +85,8 @@ scale: ## measure the optimised control plane with 5,000 nodes; WHAT=cluster|kub
 	@$(ready) build/binary.sh
 	@. build/env.sh && "$$ENGRAM_CACHE/clients/go/scale" $(or $(WHAT),cluster) $(ARGS)
 
-sim: ## run the deterministic cluster simulation; SEED=n runs one seed
-	@$(ready) cargo xtask sim $(SEED)
+sim: ## run the deterministic cluster simulation; SEED=n runs one seed, MINUTES=n a slice of the campaign
+	@$(ready) cargo xtask sim $(SEED) $(if $(MINUTES),--minutes $(MINUTES))
 
 fuzz: ## run libFuzzer; TARGET=requests|bbolt|wal|log|gateway selects a target, SECONDS=n sets the time per target
 	@build/fuzz.sh "$(TARGET)" "$(or $(SECONDS),60)"

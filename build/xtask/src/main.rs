@@ -31,7 +31,7 @@ cargo xtask <command>
   wrap [FOLDER]   wrap the comments that are too wide
   readme [PAGE]   run the command blocks of the documents against bin/engram
                   (--sandbox: of the pages that start containers)
-  sim [SEED]      the simulated cluster
+  sim [SEED]      the simulated cluster; --minutes N runs a slice of the campaign
   planted [--unit-tests] [BUG...]
                   bugs in a copy of the source: the simulation finds them, unit tests do not
   jepsen [ROUNDS] crash rounds against real members

@@ -249,9 +249,14 @@ pub(crate) fn wrap(root: &Path, rest: &[String]) -> Result<bool> {
 
 /// Runs the cluster simulation.
 pub(crate) fn sim(root: &Path, rest: &[String]) -> Result<bool> {
+    let campaign = target(root).join("sim-campaign.txt").display().to_string();
     let mut arguments = vec!["run", "--quiet", "--locked", "-p", "engram-sim", "--"];
-    if let Some(seed) = rest.first() {
-        arguments.extend(["--seed", seed]);
+    if rest.first().is_some_and(|first| !first.starts_with("--")) {
+        arguments.push("--seed");
+    }
+    arguments.extend(rest.iter().map(String::as_str));
+    if arguments.contains(&"--minutes") && !arguments.contains(&"--campaign") {
+        arguments.extend(["--campaign", &campaign]);
     }
     run_program(root, "cargo", &arguments)
 }

@@ -1,6 +1,6 @@
 //! A deterministic simulation that runs a whole cluster under faults in one seeded process.
 //!
-//! Three members, each a complete `server::Member` with its services, run as tasks of one paused,
+//! The members, each a complete `server::Member` with its services, run as tasks of one paused,
 //! single-threaded runtime, and clients call the services in process. The environment of the
 //! members is simulated: links delay, drop, duplicate and partition messages; log files lose
 //! unsynced data; engines lose unflushed data; and clocks advance only when all tasks wait.
@@ -30,6 +30,7 @@
 //! time.
 
 mod administrator;
+mod campaign;
 mod canary;
 mod clients;
 mod clock;
@@ -37,10 +38,13 @@ mod cluster;
 mod disk;
 mod durability;
 mod faults;
+mod features;
 mod findings;
 mod holders;
 mod lease_book;
 mod ledger;
+mod limits;
+mod member_book;
 mod moves;
 mod network;
 mod observer;
@@ -49,20 +53,29 @@ mod operator_client;
 mod panics;
 mod partitions;
 mod plan;
+mod power_cuts;
 mod prohibitions;
 mod random;
+mod rare;
 mod repair;
 mod repair_disk;
 mod requests;
 mod run;
+mod schedule;
 mod space_alarms;
+mod stalls;
 mod state;
 mod trace;
 mod trial;
+mod triggers;
 mod verdict;
 mod watchers;
 mod world;
 
+pub use campaign::Campaign;
 pub use canary::Canary;
+pub use clients::rpc_name;
+pub use features::{Feature, FeatureOverrides};
+pub use rare::RareState;
 pub use run::{RunOutcome, Settings, first_difference, run};
 pub use trace::Trace;

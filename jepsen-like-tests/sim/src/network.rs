@@ -5,8 +5,9 @@
 //! duplicated, and a stream is not reordered. The network also checks from replication messages
 //! that each term has one leader.
 //!
-//! Must not know: the meaning of calls, except which leader sends a replication request.
+//! Must not know: the state of members.
 
+mod gates;
 mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,9 +19,11 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use prost::Message;
 use raft::{Lane, PeerAddress, PeerError, PeerHandler, Transport};
+use raft_proto::log::entry::Payload;
 use raft_proto::peer;
 use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
 use raft_proto::peer::ask_leader_response::Response as LeaderResponse;
+use store::MemberId;
 use tokio::sync::Notify;
 
 use self::wire::Link;
@@ -29,6 +32,7 @@ use crate::clock;
 use crate::observer::Observer;
 use crate::random::Dice;
 use crate::trace::fnv;
+use crate::triggers::Trigger;
 use crate::world::SimWorld;
 
 /// The connection timeout of the production peer transport, which the simulation imitates.
@@ -69,14 +73,17 @@ pub(crate) struct SharedNetwork {
 }
 
 struct NetworkState {
-    /// Peer URLs, by member.
-    urls: Vec<String>,
+    /// The only peer URLs that can be reached. Until this is set, members listen on all ports.
+    open_urls: Option<BTreeSet<String>>,
+    gates: Vec<Arc<gates::Gate>>,
+    /// The latest term of each leader, by its ID.
+    last_terms: BTreeMap<u64, u64>,
     /// The running processes, by member.
     processes: Vec<Option<ListeningProcess>>,
     /// The (sender, receiver) pairs whose messages are dropped.
-    cut: BTreeSet<(usize, usize)>,
+    cut: Vec<(usize, usize)>,
     /// The (caller, callee) pairs whose calls are blocked. Calls in the other direction still work.
-    blocked: BTreeSet<(usize, usize)>,
+    blocked: Vec<(usize, usize)>,
     weather: LinkConditions,
     /// The base latency between two members, to which the link conditions add a random delay.
     distances: BTreeMap<(usize, usize), Duration>,
@@ -92,6 +99,8 @@ struct NetworkState {
 pub(crate) struct ListeningProcess {
     pub(crate) handler: Arc<dyn PeerHandler>,
     pub(crate) observer: Arc<Observer>,
+    /// Whether the process runs under the ID of a member whose data it has lost.
+    is_impostor: bool,
 }
 
 /// The randomly chosen delay and faults for one message.
@@ -105,12 +114,14 @@ pub(crate) struct MessageOutcome {
 }
 
 impl Network {
-    pub(crate) fn new(world: &Arc<SimWorld>, urls: Vec<String>) -> Self {
+    pub(crate) fn new(world: &Arc<SimWorld>, size: usize) -> Self {
         let state = NetworkState {
-            processes: vec![None; urls.len()],
-            urls,
-            cut: BTreeSet::new(),
-            blocked: BTreeSet::new(),
+            processes: vec![None; size],
+            open_urls: None,
+            gates: Vec::new(),
+            last_terms: BTreeMap::new(),
+            cut: Vec::new(),
+            blocked: Vec::new(),
             weather: LinkConditions::CALM,
             distances: BTreeMap::new(),
             dice: world.dice("network"),
@@ -132,8 +143,13 @@ impl Network {
     }
 
     /// Lets peers reach a member's process.
-    pub(crate) fn attach(&self, handler: Arc<dyn PeerHandler>, observer: &Arc<Observer>) {
-        let listening = ListeningProcess { handler, observer: Arc::clone(observer) };
+    pub(crate) fn attach(
+        &self,
+        handler: Arc<dyn PeerHandler>,
+        observer: &Arc<Observer>,
+        is_impostor: bool,
+    ) {
+        let listening = ListeningProcess { handler, observer: Arc::clone(observer), is_impostor };
         self.change(|state| state.processes[observer.process.member] = Some(listening));
     }
 
@@ -147,19 +163,38 @@ impl Network {
         self.shared
             .world
             .note(format_args!("link m{from}>m{to} {}", if is_cut { "cut" } else { "restored" }));
-        self.change(|state| match is_cut {
-            true => drop(state.cut.insert((from, to))),
-            false => drop(state.cut.remove(&(from, to))),
-        });
+        self.change(|state| count_fault(&mut state.cut, (from, to), is_cut));
+    }
+
+    /// Cuts links, and restores them after `span`.
+    pub(crate) async fn cut_for(&self, links: &[(usize, usize)], span: Duration) {
+        links.iter().for_each(|(from, to)| self.set_cut(*from, *to, true));
+        clock::pass(span).await;
+        links.iter().for_each(|(from, to)| self.set_cut(*from, *to, false));
+    }
+
+    /// Cuts all links of a member, and restores them after `span`.
+    pub(crate) async fn isolate_for(&self, member: usize, span: Duration) {
+        let size = self.shared.state.lock().processes.len();
+        let others = (0..size).filter(|other| *other != member);
+        let links = Vec::from_iter(others.flat_map(|other| [(member, other), (other, member)]));
+        self.cut_for(&links, span).await;
+    }
+
+    /// Makes all other peer URLs unreachable.
+    pub(crate) fn keep_only(&self, urls: BTreeSet<String>) {
+        self.change(|state| state.open_urls = Some(urls));
+    }
+
+    /// Returns the latest term in which a member has sent a request as the leader.
+    pub(crate) fn last_term_led_by(&self, id: MemberId) -> Option<u64> {
+        self.shared.state.lock().last_terms.get(&id.0).copied()
     }
 
     /// Blocks or allows new calls of `from` to `to`, as a firewall in front of a port does.
     pub(crate) fn set_blocked(&self, from: usize, to: usize, is_blocked: bool) {
         self.shared.world.note(format_args!("calls m{from}>m{to} blocked: {is_blocked}"));
-        self.change(|state| match is_blocked {
-            true => drop(state.blocked.insert((from, to))),
-            false => drop(state.blocked.remove(&(from, to))),
-        });
+        self.change(|state| count_fault(&mut state.blocked, (from, to), is_blocked));
     }
 
     /// Restores every link.
@@ -173,7 +208,7 @@ impl Network {
 
     /// Assigns each pair of members a one-way base latency of at most `most_ms`.
     pub(crate) fn set_distances(&self, most_ms: u64, dice: &mut Dice) {
-        let size = self.shared.state.lock().urls.len();
+        let size = self.shared.state.lock().processes.len();
         let pairs = (0..size).flat_map(|one| (0..one).map(move |other| (other, one)));
         // Most pairs get the maximum, because a close pair would form a quorum without the others.
         let near =
@@ -223,21 +258,19 @@ impl SharedNetwork {
         self.state.lock().cut.contains(&(from, to))
     }
 
-    /// Returns whether a simulated firewall blocks calls from the member `from` to the member `to`.
-    pub(crate) fn is_blocked(&self, from: usize, to: usize) -> bool {
-        self.state.lock().blocked.contains(&(from, to))
-    }
-
     /// Returns the member's running process, or `None` if the member is down.
     pub(crate) fn process(&self, member: usize) -> Option<ListeningProcess> {
         self.state.lock().processes[member].clone()
     }
 
-    /// Returns the member that has this address.
-    fn member(&self, address: &PeerAddress) -> usize {
-        let state = self.state.lock();
-        let found = state.urls.iter().position(|url| address.peer_urls.contains(url));
-        found.expect("members know only each other's addresses")
+    /// Checks that a wiped member neither grants nor gets a vote.
+    fn check_voter(&self, candidate: &Observer, voter: &ListeningProcess) {
+        let caller = self.process(candidate.process.member).filter(|_| !candidate.is_dead());
+        if caller.is_some_and(|it| it.is_impostor != voter.is_impostor) {
+            let (voter, candidate) = (voter.observer.process, candidate.process);
+            self.world
+                .report(format_args!("{voter} votes for {candidate}, but one of them is wiped"));
+        }
     }
 
     /// Waits until `holds` returns false.
@@ -287,11 +320,19 @@ impl SharedNetwork {
 
     /// Checks the leader of a replication request before delivery, and corrupts its entries if a
     /// canary or fault requires it.
-    pub(crate) fn inspect(&self, to: usize, request: &mut peer::AppendRequest) {
+    pub(crate) fn inspect(&self, from: usize, to: usize, request: &mut peer::AppendRequest) {
+        let mut payloads = request.entries.iter().flat_map(|entry| &entry.payload);
+        if payloads.any(|it| matches!(it, Payload::Membership(_) | Payload::MarkedMembership(_))) {
+            self.world.signal(Trigger::MemberChange, to);
+        }
         if let Some(vote) = request.vote.as_ref().filter(|vote| vote.committed) {
             let noted = self.world.ledger.lock().leads(vote.term, vote.voted_for);
             if matches!(noted, Ok(true)) {
                 self.world.note(format_args!("term {} led by {:x}", vote.term, vote.voted_for));
+                self.world.signal(Trigger::Election, from);
+                let mut state = self.state.lock();
+                let last = state.last_terms.entry(vote.voted_for).or_default();
+                *last = vote.term.max(*last);
             }
             self.world.check("network", noted.map(drop));
         }
@@ -310,9 +351,29 @@ impl SharedNetwork {
     }
 }
 
+/// Returns the peer URL that a member has after the update with this number, or at first for 0.
+pub(crate) fn peer_url(member: usize, update: u16) -> String {
+    format!("http://m{member}:{}", 2380 + update)
+}
+
+/// Returns the member to which a peer URL leads.
+pub(crate) fn member_at(url: &str) -> usize {
+    let member = url.strip_prefix("http://m").and_then(|it| it.split(':').next()?.parse().ok());
+    member.expect("members know only each other's addresses")
+}
+
+/// Lists a link once for each of its faults, so that it works only when all of them have ended.
+fn count_fault(links: &mut Vec<(usize, usize)>, link: (usize, usize), begins: bool) {
+    if begins {
+        links.push(link);
+    } else if let Some(index) = links.iter().position(|other| *other == link) {
+        links.swap_remove(index);
+    }
+}
+
 /// Changes the value of the entry's first command if that is a put, and returns whether it did.
 fn alter(entry: &mut raft_proto::log::Entry) -> bool {
-    if let Some(raft_proto::log::entry::Payload::Batch(batch)) = &mut entry.payload
+    if let Some(Payload::Batch(batch)) = &mut entry.payload
         && let Ok(mut decoded) = raft_proto::log::Batch::decode(batch.clone())
         && let Some(raft_proto::log::command::Request::Put(put)) =
             decoded.commands.first_mut().and_then(|command| command.request.as_mut())
@@ -330,10 +391,11 @@ struct SimTransport {
 }
 
 impl Transport for SimTransport {
-    fn peer(&self, address: &PeerAddress, _lane: Lane) -> Arc<dyn PeerHandler> {
-        let to = self.network.shared.member(address);
+    fn peer(&self, address: &PeerAddress, lane: Lane) -> Arc<dyn PeerHandler> {
+        let url = address.peer_urls[0].clone();
+        let to = member_at(&url);
         let shared = Arc::clone(&self.network.shared);
-        Arc::new(Link { shared, observer: Arc::clone(&self.observer), to })
+        Arc::new(Link { shared, observer: Arc::clone(&self.observer), to, url, lane })
     }
 }
 
@@ -342,6 +404,13 @@ type UnaryCall<T> = Arc<dyn Fn(ListeningProcess) -> LinkFuture<T> + Send + Sync>
 type LinkFuture<T> = BoxFuture<'static, Result<T, PeerError>>;
 
 impl Link {
+    /// Returns whether a firewall blocks calls on this link, or its URL is no longer in use.
+    fn is_blocked(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.blocked.contains(&(self.observer.process.member, self.to))
+            || state.open_urls.as_ref().is_some_and(|urls| !urls.contains(&self.url))
+    }
+
     /// Delivers a request and returns its response.
     ///
     /// A delivered call runs to completion, even if the caller stops waiting.
@@ -356,7 +425,8 @@ impl Link {
         let number = self.shared.number();
         let there = self.shared.fate(from, to);
         clock::pass(there.latency).await;
-        if self.shared.is_blocked(from, to) {
+        self.shared.pass_gate(from, to, self.lane).await;
+        if self.is_blocked() {
             self.shared.world.note(format_args!("n{number} m{from}>m{to} {name} blocked"));
             // A firewall drops the attempt to connect, so the caller waits for its own timeout.
             clock::pass(CONNECT_TIMEOUT).await;
@@ -413,6 +483,7 @@ impl Link {
         let (from, to) = (self.observer.process.member, self.to);
         let back = self.shared.fate(to, from);
         clock::pass(back.latency).await;
+        self.shared.pass_gate(to, from, self.lane).await;
         let Some(response) = response else {
             return Err(PeerError::NoResponse(format!("m{to} died")));
         };

@@ -9,9 +9,11 @@ use raft::Retention;
 use raft::log::LogLimits;
 use watch::Limits;
 
+use crate::features::Feature;
 use crate::network::LinkConditions;
 use crate::partitions::Partition;
 use crate::random::Dice;
+use crate::world::SimWorld;
 
 /// The parameters of one simulation run.
 #[derive(Clone, Debug)]
@@ -38,14 +40,14 @@ pub(crate) struct SimPlan {
     pub(crate) progress_interval: Duration,
     /// The maximum number of members that are added during the run.
     pub(crate) joiners: usize,
-    /// The shortest and longest time between two membership changes, in milliseconds. `None`
-    /// disables membership changes.
-    pub(crate) between_changes_ms: Option<(u64, u64)>,
-    /// Whether members require a healthy cluster before they accept a membership change.
+    /// Whether a further member runs with `--spare`.
+    pub(crate) has_spare: bool,
+    /// The shortest and longest time between two membership changes, in milliseconds.
+    pub(crate) between_changes_ms: (u64, u64),
+    /// Whether all members require a healthy cluster before they accept a membership change.
     pub(crate) strict_changes: bool,
-    /// The shortest and longest time between two NOSPACE alarms, in milliseconds. `None` disables
-    /// the alarms.
-    pub(crate) between_alarms_ms: Option<(u64, u64)>,
+    /// The shortest and longest time between two shortages of space, in milliseconds.
+    pub(crate) between_alarms_ms: (u64, u64),
     /// The maximum distance between two members, expressed as the minimum one-way latency of their
     /// link in milliseconds.
     pub(crate) distance_max_ms: u64,
@@ -60,24 +62,32 @@ pub(crate) struct SimPlan {
     pub(crate) trial: Trial,
     /// The long-lasting partition during which the healed cluster must keep serving.
     pub(crate) partition: Partition,
-    /// Whether members lose their data and repair themselves, instead of an operator changing them.
-    pub(crate) repairs: bool,
     /// Whether the cluster follows a second one, and switches roles with it.
     pub(crate) moves: bool,
 }
 
 impl SimPlan {
-    /// Generates a plan from the run's random stream.
-    pub(crate) fn generate(dice: &mut Dice) -> Self {
-        let faults: Vec<Fault> = Fault::USUAL.into_iter().filter(|_| dice.chance(600)).collect();
-        Self {
-            members: 3,
+    /// Generates the plan for the run's features. No feature changes the number of draws, so the
+    /// rest of a plan stays the same when a feature is overridden.
+    pub(crate) fn generate(world: &SimWorld) -> Self {
+        let dice = &mut world.dice("plan");
+        let has = |feature| world.has(feature);
+        let faults = Fault::ALL
+            .into_iter()
+            .filter(|(_, feature, per_mille)| dice.chance(*per_mille) && has(*feature));
+        let faults = faults.map(|(fault, ..)| fault).collect();
+        let sizes = if has(Feature::Joins) { [1, 1, 1, 3, 3] } else { [3, 3, 3, 3, 5] };
+        let members = *dice.pick(&sizes);
+        let joiners = dice.between(1, 3) as usize + usize::from(members == 1);
+        let weather = random_link_conditions(dice);
+        let plan = Self {
+            members,
             clients: dice.between(2, 5) as usize,
             keys: dice.between(1, 5) as usize,
             chaos: dice.millis(8_000, 25_000),
             pause_max_ms: *dice.pick(&[5, 30, 100]),
             between_faults_ms: *dice.pick(&[(50, 2_000), (500, 4_000), (2_000, 8_000)]),
-            link_conditions: random_link_conditions(dice),
+            link_conditions: if has(Feature::Partitions) { weather } else { LinkConditions::CALM },
             faults,
             retention: Retention {
                 flush_bytes: *dice.pick(&[2_000, 64 << 20]),
@@ -88,133 +98,54 @@ impl SimPlan {
             log_limits: LogLimits {
                 segment_bytes: *dice.pick(&[8 << 10, 32 << 10, 128 << 10]),
                 cached_bytes_max: *dice.pick(&[0, 4_000, 1 << 20]),
-                ..LogLimits::default()
+                unsynced_bytes_max: if dice.chance(170) { 2_000 } else { 64 << 20 },
             },
             watch_limits: random_watch_limits(dice),
-            holders: dice.between(1, 3) as usize,
+            holders: dice.between(2, 8) as usize,
             lease_checkpoint_interval: *dice.pick(&[
                 Duration::from_secs(1),
                 Duration::from_secs(3),
                 Duration::from_secs(300),
             ]),
             progress_interval: *dice.pick(&[Duration::from_millis(300), Duration::from_secs(60)]),
-            joiners: 0,
-            between_changes_ms: None,
-            strict_changes: true,
-            between_alarms_ms: None,
-            distance_max_ms: 0,
-            clocks_stand_still: false,
-            between_switches_ms: None,
-            engine_flushes_per_mille: 0,
-            trial: Trial::Rest,
-            partition: Partition::LeaderPortClosed,
-            repairs: false,
-            moves: false,
-        }
-        .with_changes(dice)
-        .with_alarms(dice)
-        .with_distances(dice)
-        .with_clocks(dice)
-        .with_authentication(dice)
-        .with_disks(dice)
-        .with_trial(dice)
-        .with_partitions(dice)
-    }
-
-    /// Enables membership changes in half of the runs. Some of these runs start with a single
-    /// member.
-    fn with_changes(self, dice: &mut Dice) -> Self {
-        if dice.chance(500) {
-            return self;
-        }
-        Self {
-            members: *dice.pick(&[1, 3, 3]),
-            joiners: dice.between(1, 4) as usize,
-            between_changes_ms: Some(*dice.pick(&[(100, 2_000), (1_000, 6_000)])),
+            joiners: if has(Feature::Joins) { joiners } else { 0 },
+            has_spare: has(Feature::Spares),
+            between_changes_ms: *dice.pick(&[(100, 2_000), (1_000, 6_000)]),
             strict_changes: dice.chance(500),
-            ..self
-        }
+            between_alarms_ms: *dice.pick(&[(100, 2_000), (2_000, 8_000)]),
+            distance_max_ms: dice.pick(&[20, 60, 100]) * u64::from(has(Feature::Distances)),
+            clocks_stand_still: has(Feature::StoppedClocks),
+            between_switches_ms: has(Feature::Users)
+                .then_some(*dice.pick(&[(100, 2_000), (1_000, 6_000)])),
+            engine_flushes_per_mille: *dice.pick(&[0, 5, 50]),
+            trial: *dice.pick(&Trial::ALL),
+            partition: *dice.pick(&Partition::ALL),
+            moves: false,
+        };
+        if has(Feature::Moves) { plan.with_moves(dice) } else { plan }
     }
 
-    /// Enables occasional NOSPACE alarms and full disks in a quarter of the runs.
-    fn with_alarms(self, dice: &mut Dice) -> Self {
-        let interval_ms = dice.chance(250).then(|| *dice.pick(&[(100, 2_000), (2_000, 8_000)]));
-        Self { between_alarms_ms: interval_ms, ..self }
+    /// Returns the slot of the spare member, if the run has one.
+    pub(crate) fn spare(&self) -> Option<usize> {
+        self.has_spare.then_some(self.members + self.joiners)
     }
 
-    /// Adds wide-area latency between the members in some runs.
-    fn with_distances(self, dice: &mut Dice) -> Self {
-        Self { distance_max_ms: *dice.pick(&[0, 0, 0, 20, 60, 100]), ..self }
-    }
-
-    fn with_clocks(self, dice: &mut Dice) -> Self {
-        Self { clocks_stand_still: dice.chance(300), ..self }
-    }
-
-    fn with_authentication(self, dice: &mut Dice) -> Self {
-        let interval_ms = dice.chance(300).then(|| *dice.pick(&[(100, 2_000), (1_000, 6_000)]));
-        Self { between_switches_ms: interval_ms, ..self }
-    }
-
-    /// Enables slow disks in half of the runs. In some of these runs the limit on unsynced bytes is
-    /// so low that the leader stops accepting proposals.
-    fn with_disks(mut self, dice: &mut Dice) -> Self {
-        self.engine_flushes_per_mille = *dice.pick(&[0, 5, 50]);
-        if dice.chance(500) {
-            self.faults.push(Fault::SlowDisk);
-            self.log_limits.unsynced_bytes_max = *dice.pick(&[2_000, 64 << 20, 64 << 20]);
-        }
-        self
-    }
-
-    pub(crate) fn with_repairs(self, dice: &mut Dice) -> Self {
-        let members = *dice.pick(&[3, 3, 5]);
-        Self {
-            repairs: true,
-            members,
-            joiners: 0,
-            between_changes_ms: None,
-            between_alarms_ms: None,
-            ..self
-        }
-    }
-
-    pub(crate) fn with_moves(self, dice: &mut Dice) -> Self {
+    fn with_moves(self, dice: &mut Dice) -> Self {
         Self {
             moves: true,
             members: 3,
-            joiners: 0,
-            between_changes_ms: None,
-            between_alarms_ms: None,
-            between_switches_ms: None,
             holders: self.holders * dice.below(2),
             chaos: self.chaos * 2,
             trial: Trial::Rest,
             ..self
         }
     }
-
-    fn with_trial(self, dice: &mut Dice) -> Self {
-        let trial = *dice.pick(&[
-            Trial::Rest,
-            Trial::FollowerReturns,
-            Trial::SlowFollowers,
-            Trial::CorruptMember,
-        ]);
-        Self { trial, ..self }
-    }
-
-    fn with_partitions(mut self, dice: &mut Dice) -> Self {
-        let faults = [Fault::Firewall, Fault::Unfit];
-        self.faults.extend(faults.into_iter().filter(|_| dice.chance(400)));
-        Self { partition: *dice.pick(&Partition::ALL), ..self }
-    }
 }
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Messages from one member to another are dropped.
+    /// Messages to or from a member are dropped.
     OneWay,
     /// Messages between two members are dropped in both directions.
     TwoWay,
@@ -239,20 +170,27 @@ pub(crate) enum Fault {
     Firewall,
     /// A member is temporarily marked as unfit to lead, so it hands over or avoids the leadership.
     Unfit,
+    /// One lane to or from a member is held, and then releases one message at a time.
+    HeldLane,
 }
 
 impl Fault {
-    /// The faults that most runs include. The others are selected separately.
-    pub(crate) const USUAL: [Fault; 9] = [
-        Fault::OneWay,
-        Fault::TwoWay,
-        Fault::Isolated,
-        Fault::Storm,
-        Fault::Crash,
-        Fault::CrashAll,
-        Fault::Restart,
-        Fault::Transfer,
-        Fault::DiskError,
+    /// Each fault with its feature, and with the share of that feature's runs that have the fault,
+    /// in thousandths.
+    const ALL: [(Fault, Feature, u32); 13] = [
+        (Fault::OneWay, Feature::Partitions, 700),
+        (Fault::TwoWay, Feature::Partitions, 700),
+        (Fault::Isolated, Feature::Partitions, 700),
+        (Fault::Storm, Feature::Partitions, 700),
+        (Fault::Firewall, Feature::Partitions, 500),
+        (Fault::Crash, Feature::Crashes, 700),
+        (Fault::CrashAll, Feature::Crashes, 700),
+        (Fault::Restart, Feature::Crashes, 700),
+        (Fault::DiskError, Feature::Crashes, 700),
+        (Fault::Transfer, Feature::Transfers, 1000),
+        (Fault::Unfit, Feature::Transfers, 500),
+        (Fault::SlowDisk, Feature::SlowDisks, 1000),
+        (Fault::HeldLane, Feature::HeldLanes, 1000),
     ];
 }
 
@@ -267,6 +205,11 @@ pub(crate) enum Trial {
     SlowFollowers,
     /// One member applies a different value than the other members.
     CorruptMember,
+}
+
+impl Trial {
+    const ALL: [Self; 4] =
+        [Self::Rest, Self::FollowerReturns, Self::SlowFollowers, Self::CorruptMember];
 }
 
 fn random_link_conditions(dice: &mut Dice) -> LinkConditions {

@@ -1,7 +1,8 @@
 //! Damages or wipes the data of a minority while all other faults are injected.
 //!
-//! Invariant checked: each affected member is repaired exactly once, and no other member is. The
-//! usual checks show that no write is lost.
+//! Invariants checked: an affected member with `--auto-repair` is repaired exactly once, and no
+//! other member is. A wiped member stops once the cluster reaches it. The usual checks show that no
+//! write is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -9,87 +10,168 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use proto::admin::repair::State;
+use store::limits::IDENTITY_VERSION;
 use tokio::time::Instant;
 
 use crate::clock;
 use crate::cluster::SimCluster;
+use crate::features::Feature;
+use crate::member_book::MemberFact;
 use crate::plan::SimPlan;
+use crate::random::Dice;
+use crate::rare::RareState;
 use crate::repair_disk::DAMAGE;
 use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged, write_through};
 
 const REPAIRS_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time after which the operator gives up a member that cannot rely on a repair.
+const OPERATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Waits until the cluster has run long enough to repair itself, and picks the members to damage.
-pub(crate) async fn pick_victims(cluster: &SimCluster, plan: &SimPlan) -> Vec<usize> {
-    if !plan.repairs {
-        return Vec::new();
-    }
-    let is_prepared = |member: usize| {
-        let version = cluster.process(member).map(|it| it.reader().state_machine_version());
-        version >= Some(store::limits::CONTROLS_VERSION)
-            && cluster.disks.0[member].contacts.lock().is_some()
+/// Waits until the founders know each other's data directories, if the run may destroy one. Before
+/// that, a wiped member cannot be detected.
+pub(crate) async fn wait_until_prepared(cluster: &SimCluster) {
+    let founders = cluster.members();
+    let is_prepared = |member: &usize| {
+        cluster.process(*member).is_some_and(|it| {
+            it.reader().state_machine_version() >= IDENTITY_VERSION
+                && it.consensus().known_identities().len() == founders.len()
+        })
     };
-    let all = || (0..plan.members).all(is_prepared);
-    eventually(cluster, Instant::now() + LIVENESS_TIMEOUT, "repairs are not enabled", all).await;
-    let first = cluster.world.dice("victims").below(plan.members);
-    (0..plan.members / 2).map(|offset| (first + offset) % plan.members).collect()
+    let all = || !destroys_data(cluster) || founders.iter().all(is_prepared);
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    eventually(cluster, deadline, "the data directories were not recorded", all).await;
 }
 
-/// Damages or wipes each victim at a random time.
-pub(crate) async fn damage(cluster: &Arc<SimCluster>, victims: &[usize]) {
-    let damage_one = async |&member: &usize| {
-        let (mut dice, disk) =
-            (cluster.world.dice(&format!("damage of m{member}")), &cluster.disks.0[member]);
-        clock::pass(dice.millis(0, 4000)).await;
-        let _not_starting = cluster.starting(member).await;
-        if dice.chance(500) {
-            cluster.world.note(format_args!("the data of m{member} is damaged"));
-            disk.is_damaged.store(true, Relaxed);
-            return cluster
-                .process(member)
-                .iter()
-                .for_each(|it| it.reader().record_damage(DAMAGE.to_owned()));
+/// Returns whether the run damages or wipes the data of members.
+pub(crate) fn destroys_data(cluster: &SimCluster) -> bool {
+    cluster.world.has(Feature::Wipes) || cluster.world.has(Feature::DamagedDisks)
+}
+
+/// Damages or wipes voters at random times. There are too few victims to found a cluster together.
+pub(crate) async fn damage(cluster: &Arc<SimCluster>, plan: &SimPlan) {
+    let world = &cluster.world;
+    let end = Instant::now() + plan.chaos;
+    let damage_one = async |number: usize| {
+        let mut dice = world.dice(&format!("victim {number}"));
+        let delay_max_ms = *dice.pick(&[1_000, 8_000]);
+        clock::pass(dice.millis(0, delay_max_ms)).await;
+        while !cluster.can_lose_a_voter() {
+            if Instant::now() >= end {
+                return;
+            }
+            clock::pass(dice.millis(10, 500)).await;
         }
-        cluster.world.note(format_args!("the data of m{member} is lost"));
-        cluster.crash(member, &mut dice).await;
-        disk.wipe();
-        disk.contacts.lock().take_if(|_| dice.chance(500));
-        cluster.start(&[member]).await;
+        let voters = cluster.sound_voters();
+        let member = if dice.chance(250) { voters[0] } else { *dice.pick(&voters) };
+        add_victim(cluster, member);
+        if world.has(Feature::Wipes) && !(world.has(Feature::DamagedDisks) && dice.chance(500)) {
+            return wipe(cluster, plan, member, &mut dice).await;
+        }
+        world.note(format_args!("the data of m{member} is damaged"));
+        cluster.disks.0[member].is_damaged.store(true, Relaxed);
+        if let Some(process) = cluster.process(member) {
+            process.reader().record_damage(DAMAGE.to_owned());
+        }
     };
-    join_all(victims.iter().map(damage_one)).await;
+    if destroys_data(cluster) {
+        join_all((0..(plan.members / 2).max(1)).map(damage_one)).await;
+    }
 }
 
-/// Waits until exactly these members have been repaired, each once.
-pub(crate) async fn finish(cluster: &SimCluster, victims: &[usize]) {
-    let is_done = |member: usize| {
-        let repair = cluster.process(member).and_then(|process| process.reader().repair());
-        let count = cluster.disks.0[member].repaired_ids.lock().len();
-        repair.is_some_and(|it| it.state() == State::Done)
-            && count == usize::from(victims.contains(&member))
-    };
-    let all =
-        || victims.is_empty() || ((0..cluster.size()).all(is_done) && members_converged(cluster));
-    if !eventually(cluster, Instant::now() + REPAIRS_TIMEOUT, "the repairs did not finish", all)
-        .await
-        && let Some(leader) = cluster.leader().and_then(|leader| cluster.process(leader))
-    {
-        let (repair, members) = (leader.reader().repair(), leader.consensus().members());
-        cluster.world.report(format_args!("the leader has {repair:x?} and {members:?}"));
+fn add_victim(cluster: &SimCluster, member: usize) {
+    let id = cluster.id(member);
+    cluster.roster.lock().victims.insert(member, id);
+    if cluster.config(member).upkeep.auto_repair {
+        cluster.book.lock().allow(MemberFact::Removed(id.0));
+    }
+}
+
+async fn wipe(cluster: &Arc<SimCluster>, plan: &SimPlan, member: usize, dice: &mut Dice) {
+    cluster.switch_off(member, dice).await;
+    cluster.world.note(format_args!("the data of m{member} is lost"));
+    let disk = &cluster.disks.0[member];
+    disk.wipe();
+    disk.contacts.lock().take_if(|_| dice.chance(500));
+    cluster.roster.lock().wiped.insert(member);
+    if member >= plan.members {
+        cluster.world.reach(RareState::JoinerWiped);
+    } else if plan.members == 1 {
+        cluster.world.reach(RareState::SoleFounderWiped);
+        // Its flags name no member from which it could request a repair.
+        if disk.contacts.lock().as_ref().is_none_or(|contacts| contacts.peers.is_empty()) {
+            cluster.roster.lock().unrepairable.insert(member);
+        }
+    }
+    // The leader would reject the member at once, so it is often away when the member returns.
+    let away = cluster.leader().filter(|_| dice.chance(700));
+    cluster.switch_on(member).await;
+    if let Some(leader) = away {
+        cluster.network.isolate_for(leader, dice.millis(500, 8_000)).await;
+    }
+}
+
+/// Waits for the repairs that must succeed, and switches off the victims that are not repaired.
+pub(crate) async fn finish(cluster: &SimCluster) {
+    let began = Instant::now();
+    let victims = cluster.roster.lock().victims.clone();
+    for (&member, &old_id) in &victims {
+        let is_repaired = || cluster.id(member) != old_id;
+        let repairs = cluster.config(member).upkeep.auto_repair;
+        let is_given_up =
+            || !repairs || (!cluster.must_repair(member) && began.elapsed() > OPERATOR_TIMEOUT);
+        let failure = format!("m{member} was not repaired");
+        eventually(cluster, began + REPAIRS_TIMEOUT, &failure, || is_repaired() || is_given_up())
+            .await;
+        // The cluster does not call the address of a removed member.
+        let is_removed =
+            || cluster.committed_members().is_some_and(|all| all.iter().all(|it| it.id != old_id));
+        let has_stopped = || !cluster.has_impostor(member) || is_removed();
+        let failure = format!("the wiped m{member} did not stop");
+        eventually(cluster, Instant::now() + LIVENESS_TIMEOUT, &failure, has_stopped).await;
+        if is_repaired() {
+            cluster.world.reach(RareState::MemberRepaired);
+        } else {
+            cluster.close(member);
+            cluster.switch_off(member, &mut cluster.world.dice("last crash")).await;
+        }
+    }
+    check_repair_counts(cluster);
+}
+
+/// Checks that only the victims have set their data aside, and each of them at most once.
+pub(crate) fn check_repair_counts(cluster: &SimCluster) {
+    for (member, disk) in cluster.disks.0.iter().enumerate() {
+        let count = disk.repaired_ids.lock().len();
+        if count > usize::from(cluster.victim_id(member).is_some()) {
+            cluster.world.report(format_args!("m{member} was repaired {count} times"));
+        }
     }
 }
 
 /// Alters an entry on its way to a follower, and checks that the cluster accepts writes again by
 /// itself.
-pub(crate) async fn check_divergence_is_repaired(cluster: &SimCluster, repaired: &[usize]) {
-    let Some(leader) = cluster.leader() else { return };
-    let member = (0..cluster.size()).find(|it| *it != leader && !repaired.contains(it));
-    let Some((member, process)) = member.and_then(|it| Some((it, cluster.process(it)?))) else {
-        return;
-    };
+pub(crate) async fn check_divergence_is_repaired(cluster: &SimCluster) {
+    let running = cluster.running();
+    let Some(leader) = cluster.leader().filter(|_| running.len() >= 3) else { return };
+    let is_fit =
+        |it: &usize| *it != leader && cluster.must_repair(*it) && cluster.victim_id(*it).is_none();
+    let Some(member) = running.iter().copied().find(is_fit) else { return };
+    let Some(process) = cluster.process(member) else { return };
+    let old_id = cluster.id(member).0;
+    add_victim(cluster, member);
     process.observer.expect_corruption();
     cluster.disks.0[member].has_diverged.store(true, Relaxed);
     cluster.network.corrupt(member);
     write_through(cluster, leader, Instant::now() + LIVENESS_TIMEOUT).await;
-    finish(cluster, &[repaired, &[member]].concat()).await;
-    write_through(cluster, member, Instant::now() + LIVENESS_TIMEOUT).await;
+    let is_done = |member: &usize| {
+        let repair = cluster.process(*member).and_then(|process| process.reader().repair());
+        repair.is_some_and(|it| it.old_id == old_id && it.state() == State::Done)
+    };
+    let all = || running.iter().all(is_done) && members_converged(cluster);
+    let failure = "the diverged member was not repaired";
+    if eventually(cluster, Instant::now() + REPAIRS_TIMEOUT, failure, all).await {
+        cluster.world.reach(RareState::DivergenceRepaired);
+        check_repair_counts(cluster);
+        write_through(cluster, member, Instant::now() + LIVENESS_TIMEOUT).await;
+    }
 }

@@ -3,6 +3,7 @@
 //! Invariant: each run has its own thread and its own runtime, with paused time and a seeded random
 //! number generator, so the result depends only on the settings.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,17 +13,20 @@ use crate::canary::Canary;
 use crate::clients::SimLoad;
 use crate::cluster::SimCluster;
 use crate::faults::Nemesis;
+use crate::features::{Feature, FeatureOverrides};
 use crate::holders::Holders;
 use crate::plan::{SimPlan, Trial};
+use crate::rare::RareState;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
 use crate::world::SimWorld;
 use crate::{
-    administrator, moves, operator, panics, partitions, repair, space_alarms, trial, verdict,
+    administrator, moves, operator, panics, partitions, repair, space_alarms, stalls, trial,
+    verdict,
 };
 
 /// The settings of a simulation run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     /// The seed that determines the whole run.
     pub seed: u64,
@@ -30,6 +34,17 @@ pub struct Settings {
     pub canary: Option<Canary>,
     /// Whether to keep the lines of the trace in addition to their hash.
     pub keep_trace: bool,
+    /// The features that do not depend on the seed.
+    pub features: FeatureOverrides,
+}
+
+impl Settings {
+    /// Returns the settings for a run that has exactly these features.
+    #[must_use]
+    pub fn only(seed: u64, features: &[Feature]) -> Self {
+        let features = FeatureOverrides { only: Some(features.to_vec()), ..Default::default() };
+        Self { seed, features, ..Self::default() }
+    }
 }
 
 /// The result of a simulation run.
@@ -54,6 +69,10 @@ pub struct RunOutcome {
     pub leases: (usize, usize),
     /// A description of the run's sizes, network conditions and faults.
     pub plan: String,
+    /// How often the run reached each rare state.
+    pub reached: BTreeMap<RareState, u64>,
+    /// The number of successful responses that were compared with a model, by [`crate::rpc_name`].
+    pub checked_rpcs: BTreeMap<&'static str, u64>,
 }
 
 /// Describes the first difference between the traces of two runs, if any. Two runs with the same
@@ -75,27 +94,17 @@ pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> 
     ))
 }
 
-/// The seeds that are multiples of this number test repairs.
-const REPAIR_SEEDS: u64 = 5;
-/// The other seeds that are multiples of this number test a move.
-const MOVE_SEEDS: u64 = 7;
 /// The virtual time after which a run is considered to hang.
 const HANG_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs the simulation for one seed. Blocks the calling thread until the run is complete.
 #[must_use]
-pub fn run(settings: Settings) -> RunOutcome {
+pub fn run(settings: &Settings) -> RunOutcome {
     let trace = Trace::new(settings.keep_trace);
-    let world = Arc::new(SimWorld::new(settings.seed, settings.canary, trace));
-    let mut plan = SimPlan::generate(&mut world.dice("plan"));
-    if settings.seed.is_multiple_of(REPAIR_SEEDS) && settings.canary.is_none() {
-        plan = plan.with_repairs(&mut world.dice("repairs"));
-    } else if settings.seed.is_multiple_of(MOVE_SEEDS) && settings.canary.is_none() {
-        plan = plan.with_moves(&mut world.dice("moves of the plan"));
-    } else if settings.canary == Some(Canary::LostAlarm) {
-        // This bug has an effect only in a run with alarms.
-        plan.between_alarms_ms = Some((100, 2_000));
-    }
+    let mut world = SimWorld::new(settings.seed, settings.canary, trace);
+    world.features = settings.features.draw(settings.seed);
+    let world = Arc::new(world);
+    let plan = SimPlan::generate(&world);
     panics::listen();
     let runtime = Builder::new_current_thread()
         .enable_time()
@@ -123,13 +132,15 @@ pub fn run(settings: Settings) -> RunOutcome {
         revisions: ledger.newest(),
         terms: ledger.terms(),
         leases: world.leases.lock().counts(),
-        plan: format!("{plan:?}"),
+        plan: format!("{:?} {plan:?}", world.features),
+        reached: world.reached.lock().clone(),
+        checked_rpcs: world.checked_rpcs.lock().clone(),
     }
 }
 
 /// Runs the cluster through all phases, stopping early at the first finding.
 async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>> {
-    world.note(format_args!("seed {} {plan:?}", world.seed));
+    world.note(format_args!("seed {} {:?} {plan:?}", world.seed, world.features));
     let cluster = Arc::new(SimCluster::new(world, plan));
     let load = SimLoad::new(&cluster);
     let phases = run_phases(&cluster, plan, &load);
@@ -147,42 +158,51 @@ async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>>
 
 async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
     cluster.start(&cluster.members()).await;
-    let victims = repair::pick_victims(cluster, plan).await;
+    administrator::create_users(cluster).await;
+    repair::wait_until_prepared(cluster).await;
+    let changes = operator::start(cluster, plan).await;
     let watchers = Watchers::start(cluster);
     let clients = tokio::spawn(Arc::clone(load).run(plan.clone()));
     let holders = Holders::start(cluster, plan);
-    let changes = operator::start(cluster, plan);
     let alarms = space_alarms::start(cluster, plan);
     let switches = administrator::start(cluster, plan);
     let mut nemesis = Nemesis::new(cluster, plan);
     tokio::join!(
         nemesis.inject_faults(),
-        repair::damage(cluster, &victims),
+        stalls::disturb(cluster, plan.chaos),
+        repair::damage(cluster, plan),
         moves::run(cluster, plan)
     );
     changes.pause();
     alarms.pause();
     switches.pause();
-    nemesis.heal().await;
-    operator::finish(changes).await;
-    space_alarms::finish(alarms).await;
-    administrator::finish(switches).await;
-    load.stop();
+    let heal = async {
+        nemesis.heal().await;
+        load.stop();
+        space_alarms::finish(alarms).await;
+        administrator::finish(switches).await;
+    };
+    partitions::check_majority_recovers(cluster, heal).await;
     holders.stop().await;
     watchers.hurry();
     // If a client panicked, the panic hook has already recorded the panic.
     drop(clients.await);
-    repair::finish(cluster, &victims).await;
+    repair::finish(cluster).await;
+    operator::finish(changes).await;
     moves::finish(cluster, plan).await;
     verdict::settle(cluster, &watchers).await;
+    operator::close_former_urls(cluster).await;
     trial::check_leader_is_stable(cluster, plan.trial).await;
     partitions::check_majority_serves(cluster, plan.partition).await;
     if !cluster.world.findings.is_any() {
         verdict::check_history(cluster, &load.operations(), &load.rejected());
     }
-    if plan.repairs && !cluster.world.findings.is_any() {
-        repair::check_divergence_is_repaired(cluster, &victims).await;
-    } else if plan.trial == Trial::CorruptMember && !cluster.world.findings.is_any() {
+    if cluster.world.findings.is_any() {
+        return;
+    }
+    if cluster.world.has(Feature::Repairs) && plan.trial != Trial::Rest {
+        repair::check_divergence_is_repaired(cluster).await;
+    } else if plan.trial == Trial::CorruptMember {
         trial::check_corruption_is_detected(cluster).await;
     }
 }

@@ -15,6 +15,7 @@ use raft::DiskBudget;
 
 use crate::clock;
 use crate::cluster::SimCluster;
+use crate::features::Feature;
 use crate::operator_client::{OperatorClient, OperatorTask, Pause, RETRY_INTERVAL};
 use crate::plan::SimPlan;
 
@@ -26,16 +27,15 @@ const LOW_BUDGETS: [DiskBudget; 3] = [
     DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 0 },
 ];
 
-/// Starts the operator if the plan includes alarms.
+/// Starts the operator if the run has alarms or full disks.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<OperatorClient> {
     let operator = OperatorClient::new(cluster, "alarms");
-    OperatorTask::start(
-        plan.between_alarms_ms
-            .map(|interval_ms| move |pause| toggle_alarm(operator, pause, interval_ms)),
-    )
+    let is_on = cluster.world.has(Feature::Alarms) || cluster.world.has(Feature::FullDisks);
+    let interval_ms = plan.between_alarms_ms;
+    OperatorTask::start(is_on.then_some(move |pause| toggle_alarm(operator, pause, interval_ms)))
 }
 
-/// Disarms any alarm that is still active. All faults must have been healed first.
+/// Disarms any alarm that is still active. A majority must be healthy.
 pub(crate) async fn finish(alarms: OperatorTask<OperatorClient>) {
     if let Some(mut operator) = alarms.join().await {
         operator.disarm().await;
@@ -52,7 +52,8 @@ async fn toggle_alarm(
         if pause.is_on() {
             return operator;
         }
-        if operator.dice.chance(400) {
+        let has = |feature| operator.cluster.world.has(feature);
+        if !has(Feature::Alarms) || (has(Feature::FullDisks) && operator.dice.chance(400)) {
             operator.fill_disks().await;
             continue;
         }
@@ -91,7 +92,8 @@ impl OperatorClient {
     async fn send_alarm(&mut self, action: AlarmAction) -> bool {
         let request = AlarmRequest {
             action: action.into(),
-            member_id: self.cluster.id(0).0,
+            // A repair changes the ID, but the operator must disarm the alarm that it has raised.
+            member_id: self.cluster.victim_id(0).unwrap_or(self.cluster.id(0)).0,
             alarm: AlarmType::Nospace.into(),
         };
         let call = self.call(action.as_str_name(), |process| {

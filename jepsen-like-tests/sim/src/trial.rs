@@ -51,12 +51,8 @@ fn followers(cluster: &SimCluster) -> Vec<usize> {
 }
 
 async fn cut_off(cluster: &SimCluster, member: usize) {
-    let others = (0..cluster.size()).filter(|other| *other != member);
-    let links: Vec<_> = others.flat_map(|other| [(member, other), (other, member)]).collect();
-    for is_cut in [true, false] {
-        links.iter().for_each(|(from, to)| cluster.network.set_cut(*from, *to, is_cut));
-        clock::pass(OBSERVATION_PERIOD / 2).await;
-    }
+    cluster.network.isolate_for(member, OBSERVATION_PERIOD / 2).await;
+    clock::pass(OBSERVATION_PERIOD / 2).await;
 }
 
 async fn write_with_slow_followers(cluster: &SimCluster, followers: &[usize]) {

@@ -3,18 +3,23 @@
 //!
 //! Must not know: members, links.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use anyhow::Result;
 use parking_lot::Mutex;
+use tokio::sync::broadcast;
 
 use crate::canary::Canary;
+use crate::features::Feature;
 use crate::findings::Findings;
 use crate::lease_book::LeaseBook;
 use crate::ledger::Ledger;
 use crate::random::Dice;
+use crate::rare::RareState;
 use crate::trace::Trace;
+use crate::triggers::Trigger;
 
 /// The state shared by all components of a simulation run.
 pub(crate) struct SimWorld {
@@ -24,6 +29,15 @@ pub(crate) struct SimWorld {
     pub(crate) findings: Findings,
     pub(crate) ledger: Mutex<Ledger>,
     pub(crate) leases: Mutex<LeaseBook>,
+    pub(crate) features: BTreeSet<Feature>,
+    /// How often the run has reached each rare state.
+    pub(crate) reached: Mutex<BTreeMap<RareState, u64>>,
+    /// Whether the schedules may delay tasks and steps.
+    pub(crate) is_disturbed: AtomicBool,
+    /// The events that can trigger a fault, each with its member.
+    pub(crate) events: broadcast::Sender<(Trigger, usize)>,
+    /// The number of responses of each RPC that were compared with a model.
+    pub(crate) checked_rpcs: Mutex<BTreeMap<&'static str, u64>>,
     moments: AtomicU64,
 }
 
@@ -36,6 +50,11 @@ impl SimWorld {
             findings: Findings::default(),
             ledger: Mutex::default(),
             leases: Mutex::default(),
+            features: BTreeSet::new(),
+            reached: Mutex::default(),
+            is_disturbed: AtomicBool::new(false),
+            events: broadcast::Sender::new(16),
+            checked_rpcs: Mutex::default(),
             moments: AtomicU64::new(0),
         }
     }
@@ -43,6 +62,33 @@ impl SimWorld {
     /// Returns the random stream for the component called `name`.
     pub(crate) fn dice(&self, name: &str) -> Dice {
         Dice::new(self.seed, name)
+    }
+
+    /// Returns whether the feature is turned on in this run.
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
+    /// Announces an event on a member, at which a fault may strike.
+    pub(crate) fn signal(&self, trigger: Trigger, member: usize) {
+        // Nobody listens outside the time of the faults.
+        let _ = self.events.send((trigger, member));
+    }
+
+    /// Returns whether a member's task may have to wait although it is ready.
+    pub(crate) fn delays_tasks(&self) -> bool {
+        self.has(Feature::Starvation) || self.has(Feature::Pauses)
+    }
+
+    /// Counts a successful response that was compared with a model, and reports a difference.
+    pub(crate) fn check_response(&self, rpc: &'static str, outcome: Result<()>) {
+        *self.checked_rpcs.lock().entry(rpc).or_default() += 1;
+        self.check(rpc, outcome);
+    }
+
+    /// Counts a rare state.
+    pub(crate) fn reach(&self, state: RareState) {
+        *self.reached.lock().entry(state).or_default() += 1;
     }
 
     /// Returns whether the given bug is injected in this run.

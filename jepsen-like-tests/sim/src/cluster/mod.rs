@@ -6,19 +6,20 @@
 //!
 //! Must not know: why a process dies.
 
-mod self_repair;
+mod flags;
+mod roster;
 mod source;
+mod supervisor;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use raft::{Consensus, RuntimeChoice, StartError, static_member_id};
-use server::config::{self, ServerConfig};
-use server::{ClientService, Member, MemberParts, Tuning};
+use server::config::ServerConfig;
+use server::{Member, MemberParts};
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
@@ -28,11 +29,14 @@ use services::etcdserverpb::watch_client::WatchClient;
 use store::engine::Space;
 use store::{MemberId, Reader};
 
+use crate::schedule::SimService;
 use crate::canary::Canary;
 use crate::clock::{self, ClockFaults};
-use crate::disk;
+use crate::disk::SimLogFiles;
+use crate::limits;
 use crate::durability::Disks;
-use crate::network::Network;
+use crate::member_book::{MemberBook, MemberFact};
+use crate::network::{Network, peer_url};
 use crate::observer::{Observer, ProcessName};
 use crate::plan::SimPlan;
 use crate::random::Dice;
@@ -48,13 +52,27 @@ pub(crate) const WORKER: &str = "worker";
 pub(crate) struct SimProcess {
     pub(crate) member: Arc<Member>,
     /// The client API as seen by an unauthenticated client, a worker and root, respectively.
-    stranger: ClientService,
-    worker: ClientService,
-    root: ClientService,
+    stranger: SimService,
+    worker: SimService,
+    root: SimService,
     pub(crate) observer: Arc<Observer>,
+    /// Whether the process runs under the ID of a member whose data it has lost.
+    is_impostor: bool,
+    is_claimed: AtomicBool,
 }
 
 impl SimProcess {
+    /// Announces that a fault is going to stop the process. Returns false if another fault already
+    /// has.
+    pub(crate) fn claim(&self) -> bool {
+        !self.is_claimed.swap(true, Ordering::Relaxed)
+    }
+
+    /// Returns whether a fault is stopping the process.
+    pub(crate) fn is_claimed(&self) -> bool {
+        self.is_claimed.load(Ordering::Relaxed)
+    }
+
     /// Awaits a response. Returns `None` if the process dies or the timeout passes first.
     pub(crate) async fn await_response<T>(
         &self,
@@ -77,31 +95,40 @@ impl SimProcess {
         self.member.reader()
     }
 
-    pub(crate) fn kv(&self) -> KvClient<ClientService> {
+    /// Returns the client API as seen by a user.
+    pub(crate) fn service(&self, user: &str) -> SimService {
+        self.root.as_user(user)
+    }
+
+    pub(crate) fn kv(&self) -> KvClient<SimService> {
         KvClient::new(self.worker.clone()).max_decoding_message_size(usize::MAX)
     }
 
-    pub(crate) fn kv_of_stranger(&self) -> KvClient<ClientService> {
+    pub(crate) fn kv_of_stranger(&self) -> KvClient<SimService> {
         KvClient::new(self.stranger.clone())
     }
 
-    pub(crate) fn auth(&self) -> AuthClient<ClientService> {
+    pub(crate) fn kv_of_root(&self) -> KvClient<SimService> {
+        KvClient::new(self.root.clone())
+    }
+
+    pub(crate) fn auth(&self) -> AuthClient<SimService> {
         AuthClient::new(self.root.clone())
     }
 
-    pub(crate) fn leases(&self) -> LeaseClient<ClientService> {
+    pub(crate) fn leases(&self) -> LeaseClient<SimService> {
         LeaseClient::new(self.worker.clone())
     }
 
-    pub(crate) fn members(&self) -> ClusterClient<ClientService> {
+    pub(crate) fn members(&self) -> ClusterClient<SimService> {
         ClusterClient::new(self.root.clone())
     }
 
-    pub(crate) fn maintenance(&self) -> MaintenanceClient<ClientService> {
+    pub(crate) fn maintenance(&self) -> MaintenanceClient<SimService> {
         MaintenanceClient::new(self.root.clone())
     }
 
-    pub(crate) fn watches(&self) -> WatchClient<ClientService> {
+    pub(crate) fn watches(&self) -> WatchClient<SimService> {
         WatchClient::new(self.worker.clone()).max_decoding_message_size(usize::MAX)
     }
 }
@@ -110,7 +137,7 @@ impl SimProcess {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlotUse {
     /// No member has been added for the slot yet.
-    Spare,
+    Free,
     /// A member was added for the slot, but has not started.
     Added,
     /// The slot's member has started, and is not known to be removed.
@@ -122,7 +149,8 @@ enum SlotUse {
 
 struct MemberSlot {
     id: Mutex<MemberId>,
-    config: Mutex<ServerConfig>,
+    config: Mutex<Arc<ServerConfig>>,
+    is_off: AtomicBool,
     used: Mutex<SlotUse>,
     process: Mutex<Option<Arc<SimProcess>>>,
     starts: AtomicU64,
@@ -136,6 +164,8 @@ pub(crate) struct SimCluster {
     pub(crate) disks: Arc<Disks>,
     /// The cluster that this one follows.
     pub(crate) source: Option<Arc<source::SimSource>>,
+    pub(crate) book: Mutex<MemberBook>,
+    pub(crate) roster: Mutex<roster::Roster>,
     slots: Vec<MemberSlot>,
     plan: SimPlan,
     seeds: Mutex<Dice>,
@@ -148,41 +178,46 @@ impl Drop for SimCluster {
     }
 }
 
-/// Returns the initial cluster token, which gives a cluster and its source different IDs.
-fn token(plan: &SimPlan) -> &'static str {
-    if plan.moves { "follower" } else { "simulation" }
-}
-
 impl SimCluster {
-    /// Creates a cluster of members that have not started yet, with spare slots for later members.
+    /// Creates a cluster of members that have not started yet, with free slots for later members.
     pub(crate) fn new(world: &Arc<SimWorld>, plan: &SimPlan) -> Self {
-        let size = plan.members + plan.joiners;
-        let founders: Vec<usize> = (0..plan.members).collect();
+        let size = plan.members + plan.joiners + usize::from(plan.has_spare);
+        let founders = Vec::from_iter((0..plan.members).map(|member| peer_url(member, 0)));
+        let static_id = |member| static_member_id(&[peer_url(member, 0)], flags::token(plan));
+        let mut book = MemberBook::default();
+        for (member, url) in founders.iter().enumerate() {
+            let id = static_id(member).0;
+            book.certain.extend([MemberFact::Added(id), MemberFact::Promoted(id)]);
+            book.certain.insert(MemberFact::UrlGiven(url.clone()));
+        }
         let slot = |member: usize| {
             let is_founder = member < plan.members;
             MemberSlot {
-                id: Mutex::new(static_member_id(&[peer_url(member)], token(plan))),
-                config: Mutex::new(config(member, &founders, "new", plan)),
-                used: Mutex::new(if is_founder { SlotUse::Member } else { SlotUse::Spare }),
+                id: Mutex::new(static_id(member)),
+                config: Mutex::new(flags::config(world, plan, member, &founders).into()),
+                is_off: AtomicBool::new(false),
+                used: Mutex::new(if is_founder { SlotUse::Member } else { SlotUse::Free }),
                 process: Mutex::default(),
                 starts: AtomicU64::new(0),
                 starting: tokio::sync::Mutex::default(),
             }
         };
-        let network = Network::new(world, (0..size).map(peer_url).collect());
+        let network = Network::new(world, size);
         network.set_distances(plan.distance_max_ms, &mut world.dice("distances"));
         Self {
             world: Arc::clone(world),
             network,
             disks: Arc::new(Disks::new(size)),
             source: plan.moves.then(|| source::SimSource::new(world, plan)),
+            book: Mutex::new(book),
+            roster: Mutex::default(),
             slots: (0..size).map(slot).collect(),
             plan: plan.clone(),
             seeds: Mutex::new(world.dice("seeds of members")),
         }
     }
 
-    /// Returns the number of member slots, including spare slots.
+    /// Returns the number of member slots, including free slots.
     pub(crate) fn size(&self) -> usize {
         self.slots.len()
     }
@@ -197,15 +232,19 @@ impl SimCluster {
         (0..self.size()).find(|member| self.id(*member) == id)
     }
 
-    /// Returns the slot index of the member with the given peer URL.
-    pub(crate) fn with_url(&self, url: &str) -> Option<usize> {
-        (0..self.size()).find(|member| peer_url(*member) == url)
+    /// Returns a member's configuration.
+    pub(crate) fn config(&self, member: usize) -> Arc<ServerConfig> {
+        Arc::clone(&self.slots[member].config.lock())
     }
 
-    /// Returns the index and peer URL of a slot for which no member has been added yet.
-    pub(crate) fn spare(&self) -> Option<(usize, String)> {
-        let is_spare = |member: &usize| *self.slots[*member].used.lock() == SlotUse::Spare;
-        (0..self.size()).find(is_spare).map(|member| (member, peer_url(member)))
+    /// Returns the longest election timeout of any member.
+    pub(crate) fn election_timeout_max(&self) -> Duration {
+        (0..self.size()).map(|it| self.config(it).election_timeout).max().unwrap_or_default()
+    }
+
+    /// Returns a slot for which no member has been added yet.
+    pub(crate) fn free_slot(&self) -> Option<usize> {
+        self.used_as(&[SlotUse::Free]).into_iter().find(|it| self.plan.spare() != Some(*it))
     }
 
     /// Records that a member was added for a slot. `None` means that the outcome is unknown.
@@ -224,20 +263,40 @@ impl SimCluster {
         may_be_added && slot.starts.load(Ordering::Relaxed) == 0
     }
 
-    /// Returns whether a member may have been added for this slot but will never be started.
-    pub(crate) fn is_abandoned(&self, member: usize) -> bool {
-        let slot = &self.slots[member];
-        *slot.used.lock() == SlotUse::Closed && slot.starts.load(Ordering::Relaxed) == 0
+    /// Records that a slot's member is never started again.
+    pub(crate) fn close(&self, member: usize) {
+        self.world.note(format_args!("m{member} is closed"));
+        *self.slots[member].used.lock() = SlotUse::Closed;
     }
 
-    /// Starts a newly added member, which joins the existing cluster that consists of `members`.
+    /// Cuts a member's power, and keeps it from starting until [`SimCluster::switch_on`].
+    pub(crate) async fn switch_off(&self, member: usize, dice: &mut Dice) {
+        self.slots[member].is_off.store(true, Ordering::Relaxed);
+        let _not_starting = self.starting(member).await;
+        self.crash(member, dice).await;
+    }
+
+    /// Starts a member that was switched off.
+    pub(crate) async fn switch_on(self: &Arc<Self>, member: usize) {
+        self.slots[member].is_off.store(false, Ordering::Relaxed);
+        self.start(&[member]).await;
+    }
+
+    fn should_start(&self, member: usize) -> bool {
+        let slot = &self.slots[member];
+        *slot.used.lock() == SlotUse::Member
+            && !slot.is_off.load(Ordering::Relaxed)
+            && slot.process.lock().is_none()
+    }
+
+    /// Starts a newly added member, which joins the cluster whose members are at `urls`.
     pub(crate) async fn join(
         self: &Arc<Self>,
         member: usize,
-        members: &[usize],
+        urls: &[String],
     ) -> Result<(), StartError> {
         let slot = &self.slots[member];
-        *slot.config.lock() = config(member, members, "existing", &self.plan);
+        *slot.config.lock() = flags::config(&self.world, &self.plan, member, urls).into();
         self.start_one(member).await?;
         *slot.used.lock() = SlotUse::Member;
         Ok(())
@@ -259,9 +318,15 @@ impl SimCluster {
         (0..self.size()).filter(is_used).collect()
     }
 
-    /// Returns the member's running process, or `None` if the member is down.
+    /// Returns the member's running process, or `None` if the member is down. A wiped member
+    /// counts as down, because the guarantees do not cover its clients.
     pub(crate) fn process(&self, member: usize) -> Option<Arc<SimProcess>> {
-        self.slots[member].process.lock().clone()
+        self.slots[member].process.lock().clone().filter(|process| !process.is_impostor)
+    }
+
+    /// Returns whether a wiped member runs under its old ID.
+    pub(crate) fn has_impostor(&self, member: usize) -> bool {
+        self.slots[member].process.lock().as_ref().is_some_and(|process| process.is_impostor)
     }
 
     /// Returns the slot indexes of the members that have a running process.
@@ -282,20 +347,16 @@ impl SimCluster {
         })
     }
 
-    /// Starts members concurrently from their disks. A failure to start is a finding. Removed
-    /// members are skipped.
+    /// Starts members concurrently from their disks, unless they run or were removed. Does not wait
+    /// for members with damaged or lost data, which may never start.
     pub(crate) async fn start(self: &Arc<Self>, members: &[usize]) {
-        if self.plan.repairs {
-            let starts = members.iter().map(|member| self_repair::start(Arc::clone(self), *member));
-            return starts.for_each(|start| drop(tokio::spawn(start)));
+        let mut starts = Vec::new();
+        for &member in members {
+            starts.push((member, tokio::spawn(supervisor::start(Arc::clone(self), member))));
         }
-        let known = self.members();
-        let members: Vec<usize> =
-            members.iter().copied().filter(|member| known.contains(member)).collect();
-        let starts = members.iter().map(|member| self.start_one(*member));
-        for (outcome, member) in futures::future::join_all(starts).await.into_iter().zip(&members) {
-            if let Err(error) = outcome {
-                self.world.report(format_args!("m{member} does not start: {error}"));
+        for (member, start) in starts {
+            while !start.is_finished() && self.victim_id(member).is_none() {
+                clock::pass(Duration::from_millis(5)).await;
             }
         }
     }
@@ -311,53 +372,49 @@ impl SimCluster {
         let process = ProcessName { member, start };
         self.world.note(format_args!("{process} starts"));
         let observer = Observer::new(&self.world, &self.disks, process);
-        let config = slot.config.lock().clone();
-        let member = Member::start(config, self.parts(&observer)).await?;
-        observer.open(&member);
+        let config = ServerConfig::clone(&self.config(member));
+        let schedule = Arc::clone(&observer.schedule);
+        let member = schedule.run(Box::pin(Member::start(config, self.parts(&observer)))).await?;
+        let id = MemberId(member.ids().member_id);
+        let is_wiped = self.roster.lock().wiped.contains(&process.member);
+        let is_impostor = is_wiped && self.victim_id(process.member) == Some(id);
+        match is_impostor {
+            true => observer.expect_corruption(),
+            false => observer.open(&member),
+        }
         member.consensus().set_disk_budget(raft::DiskBudget::UNLIMITED);
         if let Some(source) = &self.source {
-            member.start_following(Some(source.dialer(&observer)));
+            schedule.enter(|| member.start_following(Some(source.dialer(&observer))));
         }
-        self.network.attach(member.peer_handler(), &observer);
+        self.network.attach(schedule.serve_peers(member.peer_handler()), &observer, is_impostor);
         self.world.note(format_args!("{process} runs, revision {}", member.reader().revision()));
         let (world, readying) = (Arc::clone(&self.world), Arc::clone(&member));
-        tokio::spawn(async move {
+        tokio::spawn(schedule.run(Box::pin(async move {
             let outcome = readying.ready().await;
             world.note(format_args!("{process} is ready: {outcome:?}"));
-        });
-        let anonymous = server::client_service(&member);
+        })));
+        let anonymous = schedule.serve_clients(server::client_service(&member));
         let (worker, root) = (anonymous.as_user(WORKER), anonymous.as_user(ROOT));
         let is_open = self.world.is_planted(Canary::SkippedAuthentication);
         let stranger = if is_open { worker.clone() } else { anonymous };
-        let running = Arc::new(SimProcess { member, stranger, worker, root, observer });
+        let running = Arc::new(SimProcess {
+            member,
+            stranger,
+            worker,
+            root,
+            observer,
+            is_impostor,
+            is_claimed: false.into(),
+        });
         *slot.process.lock() = Some(Arc::clone(&running));
-        if self.plan.repairs {
-            *slot.id.lock() = MemberId(running.member.ids().member_id);
-            tokio::spawn(self_repair::supervise(Arc::clone(self), running));
-        } else {
-            tokio::spawn(Arc::clone(self).leave_when_removed(running));
-        }
+        *slot.id.lock() = id;
+        tokio::spawn(supervisor::supervise(Arc::clone(self), running));
         Ok(())
-    }
-
-    /// Stops a process once it learns of its removal, as the real binary does.
-    async fn leave_when_removed(self: Arc<Self>, process: Arc<SimProcess>) {
-        tokio::select! {
-            biased;
-            () = process.observer.died() => return,
-            () = process.consensus().removed() => {}
-        }
-        let member = process.observer.process.member;
-        *self.slots[member].used.lock() = SlotUse::Closed;
-        drop(self.take(member, "was removed"));
-        process.observer.die();
-        process.member.kill().await;
     }
 
     fn parts(&self, observer: &Arc<Observer>) -> MemberParts {
         let member = observer.process.member;
         let disk = &self.disks.0[member];
-        let files = disk.files.lock().clone();
         let sync_takes = *self.seeds.lock().pick(&[1, 1, 1, 5, 30, 200]);
         disk.set_usual(Duration::from_millis(sync_takes));
         let flushes = SpontaneousFlushes::new(
@@ -383,18 +440,17 @@ impl SimCluster {
         let wrapper = Arc::clone(observer);
         MemberParts {
             engines: Arc::new(ObservedEngines::new(disk.engines.clone(), observer, flushes, loss)),
-            log_files: disk::log_files(files, self.world.is_planted(Canary::LostSync)),
+            log_files: Arc::new(SimLogFiles {
+                files: disk.take_over_log(),
+                power_cuts: Arc::clone(&observer.schedule.power_cuts),
+                lies: self.world.is_planted(Canary::LostSync),
+            }),
             transport: self.network.transport(observer),
             snapshot_dir: PathBuf::new(),
-            runtime: RuntimeChoice::Caller { sync_takes: disk.sync_takes.clone() },
+            runtime: RuntimeChoice::Caller { sync_takes: observer.schedule.time_before_write() },
             clock: clock::of_process(origin, clock_faults, &mut clock_dice),
             seed: self.seeds.lock().seed(),
-            tuning: Tuning {
-                retention: self.plan.retention,
-                log_limits: self.plan.log_limits,
-                watch_limits: self.plan.watch_limits.clone(),
-                lease_checkpoint_interval: self.plan.lease_checkpoint_interval,
-            },
+            tuning: limits::draw(&self.world, &self.plan, observer.process),
             publisher_wrapper: Some(Box::new(move |inner| wrapper.wrap_publisher(inner))),
         }
     }
@@ -415,12 +471,18 @@ impl SimCluster {
 
     /// Stops a member cleanly.
     pub(crate) async fn stop(&self, member: usize) {
-        let Some(process) = self.process(member) else { return };
+        let Some(process) = self.process(member).filter(|it| it.claim()) else { return };
         self.world.note(format_args!("{} stops", process.observer.process));
-        process.member.stop().await;
-        // A repair may have replaced the process meanwhile.
+        tokio::select! {
+            biased;
+            () = process.observer.died() => {}
+            () = process.observer.schedule.run(Box::pin(process.member.stop())) => {}
+        }
+        // Another fault may have replaced the process meanwhile.
         if !process.observer.is_dead() {
             drop(self.take(member, "stopped"));
+            // A late task of the stopped process must not write to the state of the next process.
+            self.disks.0[member].engines.crash();
         }
         process.observer.die();
     }
@@ -450,13 +512,6 @@ impl SimCluster {
         self.disks.0[member].recover();
     }
 
-    /// Waits until a member's Raft instance stops by itself. Returns false if it is still running
-    /// after `within`.
-    pub(crate) async fn stopped_by_itself(&self, member: usize, within: Duration) -> bool {
-        let Some(process) = self.process(member) else { return true };
-        tokio::time::timeout(within, process.consensus().stopped()).await.is_ok()
-    }
-
     fn take(&self, member: usize, reason: &str) -> Option<Arc<SimProcess>> {
         let process = self.slots[member].process.lock().take()?;
         self.world.note(format_args!("{} {reason}", process.observer.process));
@@ -467,30 +522,4 @@ impl SimCluster {
 
 fn faults(write: u64, flush: u64) -> store::engine::Faults {
     store::engine::Faults { write, flush }
-}
-
-fn peer_url(member: usize) -> String {
-    format!("http://m{member}:2380")
-}
-
-/// Builds a member's configuration from flags, with itself and `others` as the initial cluster.
-fn config(member: usize, others: &[usize], state: &str, plan: &SimPlan) -> ServerConfig {
-    let everybody: BTreeSet<usize> = others.iter().copied().chain([member]).collect();
-    let everybody: Vec<_> = everybody.iter().map(|n| format!("m{n}={}", peer_url(*n))).collect();
-    let line = format!(
-        "--name m{member} --initial-advertise-peer-urls {} --initial-cluster {} \
-         --initial-cluster-state {state} --strict-reconfig-check={} \
-         --initial-cluster-token {token} --snapshot-count {} \
-         --watch-progress-notify-interval {}ms --auto-repair={} {follow}",
-        peer_url(member),
-        everybody.join(","),
-        plan.strict_changes,
-        plan.retention.keep_entries,
-        plan.progress_interval.as_millis(),
-        plan.repairs,
-        token = token(plan),
-        follow = if plan.moves { source::FLAGS } else { "" },
-    );
-    let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    config::read(&args, &BTreeMap::new()).expect("these flags are valid").config
 }

@@ -15,6 +15,7 @@ use tonic::Status;
 use tower::ServiceExt as _;
 
 use super::{SimCluster, SimProcess};
+use crate::schedule::SimService;
 use crate::clock;
 use crate::observer::Observer;
 use crate::plan::SimPlan;
@@ -34,6 +35,7 @@ pub(crate) struct SimSource {
 impl SimSource {
     pub(super) fn new(world: &SimWorld, plan: &SimPlan) -> Arc<Self> {
         let mut own = SimWorld::new(!world.seed, None, world.trace.clone());
+        own.features = world.features.clone();
         own.findings = world.findings.clone();
         let plan = SimPlan { moves: false, distance_max_ms: 0, ..plan.clone() };
         Arc::new(Self {
@@ -60,7 +62,7 @@ impl SimSource {
 }
 
 impl SimProcess {
-    pub(crate) fn admin(&self) -> AdminClient<server::ClientService> {
+    pub(crate) fn admin(&self) -> AdminClient<SimService> {
         AdminClient::new(self.root.clone())
     }
 }

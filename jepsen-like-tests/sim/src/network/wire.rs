@@ -14,7 +14,7 @@ use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use prost::Message;
-use raft::{PeerError, PeerHandler};
+use raft::{Lane, PeerError, PeerHandler};
 use raft_proto::peer;
 use tokio::sync::{mpsc, watch as channel};
 use tokio::task::AbortHandle;
@@ -24,6 +24,7 @@ use super::{ListeningProcess, SharedNetwork};
 use crate::canary::Canary;
 use crate::clock;
 use crate::observer::Observer;
+use crate::triggers::Trigger;
 
 /// The time between two heartbeats of a leader.
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -34,6 +35,8 @@ pub(crate) struct Link {
     /// The observer of the sending process.
     pub(crate) observer: Arc<Observer>,
     pub(crate) to: usize,
+    pub(crate) url: String,
+    pub(crate) lane: Lane,
 }
 
 type AppendResponses = BoxStream<'static, Result<peer::AppendResponse, PeerError>>;
@@ -91,6 +94,7 @@ struct StreamDirection {
     connection: Connection,
     number: u64,
     name: &'static str,
+    lane: Lane,
     from: usize,
     to: usize,
 }
@@ -125,6 +129,7 @@ impl StreamDirection {
         let arrival = async {
             let InTransit { item, arrives, breaks } = receiver.recv().await?;
             clock::until(arrives).await;
+            self.shared.pass_gate(self.from, self.to, self.lane).await;
             if breaks || !self.wait_until_restored().await {
                 self.connection.sever();
                 return None;
@@ -188,6 +193,7 @@ impl Link {
             connection: connection.clone(),
             number: self.shared.number(),
             name,
+            lane: self.lane,
             from,
             to,
         };
@@ -201,7 +207,7 @@ impl Link {
         let fate = self.shared.fate(from, self.to);
         clock::pass(fate.latency).await;
         let is_cut = self.shared.is_cut(from, self.to) || self.shared.is_cut(self.to, from);
-        let is_blocked = self.shared.is_blocked(from, self.to);
+        let is_blocked = self.is_blocked();
         if fate.is_lost || is_cut || is_blocked || self.observer.is_dead() {
             clock::pass(fate.timeout).await;
             return Err(PeerError::Unreachable(format!("m{} does not respond", self.to)));
@@ -219,9 +225,10 @@ impl Link {
         let (handler, receiver) = self.connect().await?;
         let (connection, guard) = Connection::new([Arc::clone(&self.observer), receiver]);
         let (forward, back) = self.directions("append", &connection);
-        let (shared, to) = (Arc::clone(&self.shared), self.to);
+        let (shared, from, to) = (Arc::clone(&self.shared), forward.from, self.to);
+        let requests = self.observer.schedule.run_stream(requests);
         let requests = forward.carry(requests, Message::encode_to_vec).map(move |mut request| {
-            shared.inspect(to, &mut request);
+            shared.inspect(from, to, &mut request);
             request
         });
         // The handler returns its response stream only after the first request has arrived.
@@ -256,7 +263,10 @@ impl Link {
         let (handler, receiver) = self.connect().await?;
         let (connection, _guard) = Connection::new([Arc::clone(&self.observer), receiver]);
         let (forward, back) = self.directions("snapshot", &connection);
-        let chunks = forward.carry(chunks, Message::encode_to_vec).boxed();
+        let (world, to) = (Arc::clone(&self.shared.world), self.to);
+        let chunks = self.observer.schedule.run_stream(chunks);
+        let chunks = forward.carry(chunks, Message::encode_to_vec);
+        let chunks = chunks.inspect(move |_| world.signal(Trigger::Snapshot, to)).boxed();
         let handler_task = tokio::spawn(async move { handler.snapshot(chunks).await });
         let _abort_on_drop = TaskGuard(handler_task.abort_handle());
         let reply = tokio::select! {
@@ -296,22 +306,40 @@ macro_rules! calls {
 impl PeerHandler for Link {
     calls! {
         pre_vote(VoteRequest) -> VoteResponse, repeated: true;
-        transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse, repeated: true;
         // A duplicated proposal would be applied twice, so no transport may repeat it.
         propose(ProposeRequest) -> ProposeResponse, repeated: false;
         read_index(ReadIndexRequest) -> ReadIndexResponse, repeated: true;
+    }
+
+    fn transfer_leader(
+        &self,
+        request: peer::TransferLeaderRequest,
+    ) -> BoxFuture<'_, Result<peer::TransferLeaderResponse, PeerError>> {
+        self.shared.world.signal(Trigger::Transfer, self.to);
+        let carried = request.clone();
+        let call = Arc::new(move |target: ListeningProcess| {
+            let request = carried.clone();
+            async move { target.handler.transfer_leader(request).await }.boxed()
+        });
+        async move { self.call("transfer_leader", true, &request, call).await }.boxed()
     }
 
     fn vote(
         &self,
         request: peer::VoteRequest,
     ) -> BoxFuture<'_, Result<peer::VoteResponse, PeerError>> {
-        let carried = request.clone();
+        let carried = (request.clone(), Arc::clone(&self.shared), Arc::clone(&self.observer));
         let call = Arc::new(move |target: ListeningProcess| {
-            let request = carried.clone();
+            let (request, shared, candidate) = carried.clone();
             async move {
                 let reply = target.handler.vote(request).await;
-                reply.inspect(|reply| target.observer.check_vote(reply))
+                reply.inspect(|reply| {
+                    target.observer.check_vote(reply);
+                    if reply.vote_granted {
+                        shared.check_voter(&candidate, &target);
+                        shared.world.signal(Trigger::Vote, target.observer.process.member);
+                    }
+                })
             }
             .boxed()
         });
@@ -340,7 +368,7 @@ impl PeerHandler for Link {
         &self,
         mut request: peer::AppendRequest,
     ) -> BoxFuture<'_, Result<peer::AppendResponse, PeerError>> {
-        self.shared.inspect(self.to, &mut request);
+        self.shared.inspect(self.observer.process.member, self.to, &mut request);
         let carried = request.clone();
         let call = Arc::new(move |target: ListeningProcess| {
             let request = carried.clone();

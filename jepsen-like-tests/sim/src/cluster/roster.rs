@@ -1,0 +1,81 @@
+//! Tracks the voters, so that lasting faults and removals together never take a majority.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raft::ClusterMember;
+use store::MemberId;
+use store::limits::IDENTITY_VERSION;
+
+use super::SimCluster;
+use crate::member_book::MemberFact;
+
+/// The voters, and the changes to them that restrict further faults.
+#[derive(Default)]
+pub(crate) struct Roster {
+    /// The log index and the voters of the newest committed membership that was sampled.
+    voters: (u64, Vec<MemberId>),
+    /// The members whose data was damaged or lost, with the IDs that they had then.
+    pub(crate) victims: BTreeMap<usize, MemberId>,
+    /// The victims whose data was lost.
+    pub(crate) wiped: BTreeSet<usize>,
+    /// The members that cannot rely on a repair, for a reason in `docs/reference/repair.md`.
+    pub(crate) unrepairable: BTreeSet<usize>,
+}
+
+impl SimCluster {
+    /// Returns the leader's members, unless there is no leader or a change is under way.
+    pub(crate) fn committed_members(&self) -> Option<Vec<ClusterMember>> {
+        let leader = self.process(self.leader()?)?;
+        let is_applied = leader.consensus().membership_index() <= leader.reader().applied_index();
+        is_applied.then(|| leader.consensus().members())
+    }
+
+    /// Records the present voters, once the cluster records their data directories.
+    pub(crate) fn sample_voters(&self) {
+        let leader = self.leader().and_then(|leader| self.process(leader));
+        let Some((leader, members)) = leader.zip(self.committed_members()) else { return };
+        let index = leader.consensus().membership_index();
+        let mut roster = self.roster.lock();
+        if index > roster.voters.0 && leader.reader().state_machine_version() >= IDENTITY_VERSION {
+            let voters = members.iter().filter(|it| !it.is_learner && !it.is_pending);
+            roster.voters = (index, voters.map(|it| it.id).collect());
+        }
+    }
+
+    /// Returns the voters that have their data, and whose removal nobody has requested. The spare
+    /// does not count, because it only takes the place of another voter.
+    pub(crate) fn sound_voters(&self) -> Vec<usize> {
+        self.sample_voters();
+        let (roster, book) = (self.roster.lock(), self.book.lock());
+        let is_sound = |member: &usize| {
+            let id = self.id(*member);
+            roster.voters.1.contains(&id)
+                && !book.is_possible(&MemberFact::Removed(id.0))
+                && !roster.victims.contains_key(member)
+                && self.plan.spare() != Some(*member)
+        };
+        self.members().into_iter().filter(is_sound).collect()
+    }
+
+    /// Returns whether a majority is left if one more sound voter fails for good.
+    pub(crate) fn can_lose_a_voter(&self) -> bool {
+        let victims = self.roster.lock().victims.len();
+        self.sound_voters().len() > victims + 2
+    }
+
+    /// Returns whether the victims are still a minority after the removal of `member`.
+    pub(crate) fn can_remove(&self, member: usize) -> bool {
+        let victims = self.roster.lock().victims.len();
+        victims == 0 || self.sound_voters().iter().filter(|it| **it != member).count() > victims
+    }
+
+    /// Returns the ID that a member had when its data was damaged or lost.
+    pub(crate) fn victim_id(&self, member: usize) -> Option<MemberId> {
+        self.roster.lock().victims.get(&member).copied()
+    }
+
+    /// Returns whether the cluster has to repair this member without an operator.
+    pub(crate) fn must_repair(&self, member: usize) -> bool {
+        self.config(member).upkeep.auto_repair && !self.roster.lock().unrepairable.contains(&member)
+    }
+}

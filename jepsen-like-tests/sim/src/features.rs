@@ -1,0 +1,154 @@
+//! The optional parts of a run, which the seed turns on independently of each other.
+//!
+//! Invariant: each feature has its own random stream, so overriding one feature or adding a new
+//! feature does not change the draw of the others.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use clap::{Args, ValueEnum};
+
+use crate::random::Dice;
+
+/// An optional part of a simulation run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Feature {
+    /// An operator adds, promotes and removes members.
+    Joins,
+    /// An operator changes the peer URLs of members.
+    Updates,
+    /// Members lose their data, and restart with their old flags.
+    Wipes,
+    /// Members find that their data is damaged.
+    DamagedDisks,
+    /// Disks fill up for a while.
+    FullDisks,
+    /// Disks become slow for a while.
+    SlowDisks,
+    /// An administrator enables and disables authentication.
+    Users,
+    /// An operator raises and disarms the NOSPACE alarm.
+    Alarms,
+    /// Members run with `--auto-repair`.
+    Repairs,
+    /// A spare member waits to replace a voter that fails.
+    Spares,
+    /// Members limit the rate of requests.
+    RateLimits,
+    /// Each member has its own timers and flags.
+    MixedFlags,
+    /// The members are far apart.
+    Distances,
+    /// The members' clocks stand still at times.
+    StoppedClocks,
+    /// Members crash and restart.
+    Crashes,
+    /// Links are cut, and lose and duplicate messages.
+    Partitions,
+    /// A lane is held in one direction, and releases one message at a time.
+    HeldLanes,
+    /// Leaders hand over their leadership.
+    Transfers,
+    /// Events such as a vote trigger faults.
+    Triggers,
+    /// Ready tasks run in a random order.
+    Shuffling,
+    /// Some tasks are slow, and some do not run for a while.
+    Starvation,
+    /// Whole members pause for a while.
+    Pauses,
+    /// Time passes between the steps of writing, syncing, recycling and applying.
+    Steps,
+    /// Batches, windows and queues are small.
+    SmallLimits,
+    /// Clients cancel calls at random.
+    Cancellations,
+    /// Clients send many requests at once.
+    Bursts,
+    /// Clients send random ranges, range streams and transactions.
+    Ranges,
+    /// Clients write values that imitate the log's own bytes.
+    LogValues,
+    /// Clients compete for a lock and an election.
+    Locks,
+    /// A client creates and cancels many watches on one stream.
+    WatchStreams,
+    /// A client calls the Maintenance, Admin, health and reflection services.
+    Inspections,
+    /// The cluster follows a second cluster, and switches roles with it.
+    Moves,
+}
+
+impl Feature {
+    /// The features that a run with [`Feature::Moves`] never has.
+    const EXCLUDED_BY_MOVES: &[Self] = &[
+        Self::Joins,
+        Self::Updates,
+        Self::Wipes,
+        Self::DamagedDisks,
+        Self::FullDisks,
+        Self::Users,
+        Self::Alarms,
+        Self::Repairs,
+        Self::Spares,
+        Self::RateLimits,
+        Self::Locks,
+        Self::Inspections,
+    ];
+
+    /// Returns the share of the seeds that have this feature, in thousandths.
+    fn per_mille(self) -> u32 {
+        match self {
+            Self::Moves => 100,
+            Self::Alarms | Self::FullDisks | Self::Spares | Self::RateLimits => 200,
+            Self::Users | Self::StoppedClocks | Self::DamagedDisks | Self::Updates => 300,
+            Self::Crashes | Self::Partitions | Self::Transfers => 800,
+            Self::Shuffling | Self::Steps => 750,
+            _ => 500,
+        }
+    }
+}
+
+impl fmt::Display for Feature {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().expect("no feature is skipped").get_name())
+    }
+}
+
+/// The features that are turned on or off whatever the seed draws.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub struct FeatureOverrides {
+    /// Turn these features on.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES")]
+    pub with: Vec<Feature>,
+    /// Turn these features off.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES", hide_possible_values = true)]
+    pub without: Vec<Feature>,
+    /// Turn these features on, and all others off.
+    #[arg(long, value_delimiter = ',', value_name = "FEATURES", hide_possible_values = true)]
+    #[arg(num_args = 0..=1)]
+    pub only: Option<Vec<Feature>>,
+}
+
+impl FeatureOverrides {
+    /// Returns the features of the run with this seed.
+    #[must_use]
+    pub fn draw(&self, seed: u64) -> BTreeSet<Feature> {
+        let is_drawn = |feature: &Feature| {
+            Dice::new(seed, &format!("feature {feature}")).chance(feature.per_mille())
+        };
+        let mut features: BTreeSet<Feature> = match &self.only {
+            Some(only) => only.iter().copied().collect(),
+            None => Feature::value_variants().iter().copied().filter(is_drawn).collect(),
+        };
+        if self.with.iter().any(|feature| Feature::EXCLUDED_BY_MOVES.contains(feature)) {
+            features.remove(&Feature::Moves);
+        }
+        features.extend(&self.with);
+        features.retain(|feature| !self.without.contains(feature));
+        if features.contains(&Feature::Moves) {
+            features.retain(|feature| !Feature::EXCLUDED_BY_MOVES.contains(feature));
+        }
+        features
+    }
+}
