@@ -12,6 +12,7 @@ use store::MemberId;
 
 use crate::errors::StartError;
 use crate::identity::{self, ClusterId};
+use crate::limits::PipelineLimits;
 use crate::log::LogLimits;
 use crate::types::PeerNode;
 
@@ -159,6 +160,8 @@ pub struct MemberConfig {
     pub retention: Retention,
     /// The size limits of the Raft log.
     pub log_limits: LogLimits,
+    /// The sizes of batches and windows.
+    pub pipeline: PipelineLimits,
     /// The timeout for a new member's check of whether its peers already know it (etcd: 1 s).
     pub bootstrap_timeout: Duration,
     /// The seed of all randomness in this member: taken from the system in production, and from the
@@ -234,6 +237,7 @@ mod tests {
             timing: Timing::default(),
             retention: Retention::default(),
             log_limits: LogLimits::default(),
+            pipeline: PipelineLimits::DEFAULT,
             bootstrap_timeout: Duration::from_secs(1),
             seed: 1,
         }

@@ -60,17 +60,28 @@ pub use identity::{
     ClusterId, DataMark, Identity, IdentityError, added_member_id, cluster_id, static_member_id,
 };
 pub use leadership::Leadership;
+pub use limits::PipelineLimits;
 pub use parts::{ConsensusParts, Publisher, RuntimeChoice, StateStep};
 pub use peer::memory_network::MemoryNetwork;
 pub use peer::url::PeerUrl;
 pub use peer::{
     Lane, LeaderCalls, PeerAddress, PeerFuture, PeerHandler, PeerResponseStream, Transport,
 };
+pub use runtime::tasks;
 pub use space::rules::DiskBudget;
 pub use start::repair::{bind_repaired, read_repair_contacts};
 pub use start::restore::{
     RestorePlan, RestoredState, bind_restored, build_migrated_state, build_restored_state,
 };
+
+/// The decisions on identity and removal, for the models that check them (docs/testing/models.md).
+pub mod decisions {
+    pub use crate::identity::epoch::{is_earlier, start_next};
+    pub use crate::identity::local::{KnownPeers, LocalIdentity};
+    pub use crate::identity::proofs::{
+        LocalState, is_former_member, proves_removal, proves_superseded,
+    };
+}
 
 /// The openraft node, instantiated with Engram's types and state machine.
 pub(crate) type Raft = openraft::Raft<types::TypeConfig, apply::machine::Machine>;

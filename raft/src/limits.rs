@@ -7,17 +7,64 @@
 
 use std::time::Duration;
 
+/// The sizes of the batches and windows between a proposal and the store. The simulation lowers
+/// them, so that a few clients fill them. *Shape*: each is at least 1, and at most its default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PipelineLimits {
+    /// The size at which a batch or a forwarded call is full, in bytes.
+    pub batch_bytes_max: usize,
+    /// The number of commands at which a batch or a forwarded call is full.
+    pub batch_commands_max: usize,
+    /// The maximum number of submitted batches that are not yet committed. Two keep the disk and
+    /// the network busy while the next batch collects all pending commands; more would only make
+    /// batches smaller.
+    pub batches_uncommitted_max: usize,
+    /// The maximum number of lease revoke commands that are moved ahead of other commands in one
+    /// batch.
+    pub urgent_commands_max: usize,
+    /// The maximum number of entries in one append message. In practice the byte limit applies
+    /// first.
+    pub append_entries_max: u64,
+    /// The maximum number of unacknowledged append messages in flight to one peer.
+    pub appends_in_flight_max: usize,
+    /// The maximum total bytes of unacknowledged append messages in flight to one peer.
+    pub append_bytes_in_flight_max: usize,
+    /// The size of one chunk of a snapshot file on the wire, in bytes.
+    pub snapshot_chunk_bytes: usize,
+    /// The maximum number of entries passed to the apply thread at once.
+    pub apply_entries_max: usize,
+    /// The maximum total bytes of entries passed to the apply thread at once.
+    pub apply_bytes_max: usize,
+    /// The number of rows after which a step of a compaction ends.
+    pub compact_rows_max: usize,
+    /// The size of the state's files, in bytes, below which a start reads and verifies every value.
+    pub verified_state_bytes: u64,
+}
+
+impl PipelineLimits {
+    /// The limits of a real member.
+    pub const DEFAULT: Self = Self {
+        batch_bytes_max: BATCH_BYTES_MAX,
+        batch_commands_max: BATCH_COMMANDS_MAX,
+        batches_uncommitted_max: 2,
+        urgent_commands_max: 1024,
+        append_entries_max: 512,
+        appends_in_flight_max: 64,
+        append_bytes_in_flight_max: 16 << 20,
+        snapshot_chunk_bytes: 1 << 20,
+        apply_entries_max: 64,
+        apply_bytes_max: 4 << 20,
+        compact_rows_max: COMPACT_ROWS_MAX,
+        verified_state_bytes: 64 << 20,
+    };
+}
+
 /// The maximum encoded size of a batch of several commands, in bytes. A single larger command gets
 /// a batch of its own.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of commands in one batch.
 pub(crate) const BATCH_COMMANDS_MAX: usize = 4096;
-
-/// The maximum number of submitted batches that are not yet committed. Two keep the disk and the
-/// network busy while the next batch collects all pending commands; more would only make batches
-/// smaller.
-pub(crate) const BATCHES_UNCOMMITTED_MAX: usize = 2;
 
 /// The default limit on commands that are queued, not committed or not applied.
 pub(crate) const PENDING_COMMANDS_MAX: usize = 65_536;
@@ -44,29 +91,11 @@ pub(crate) const KNOWN_PEERS_MAX: usize = 1024;
 /// Largest append message sent to a peer, in bytes, unless a single entry is larger.
 pub(crate) const APPEND_BYTES_MAX: usize = 1 << 20;
 
-/// The maximum number of entries in one append message. In practice the byte limit applies first.
-pub(crate) const APPEND_ENTRIES_MAX: u64 = 512;
-
-/// The maximum number of unacknowledged append messages in flight to one peer.
-pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 64;
-
-/// The maximum total bytes of unacknowledged append messages in flight to one peer.
-pub(crate) const APPEND_BYTES_IN_FLIGHT_MAX: usize = 16 << 20;
-
-/// The size of one chunk of a snapshot file on the wire, in bytes.
-pub(crate) const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
-
 /// How long a partly received snapshot stays on disk so that a sender can resume it.
 pub(crate) const PARTIAL_SNAPSHOT_KEPT: Duration = Duration::from_secs(600);
 
 /// How long a new snapshot transfer waits for the previous transfer to stop.
 pub(crate) const SNAPSHOT_TURN_MAX: Duration = Duration::from_secs(3);
-
-/// The maximum number of entries passed to the apply thread at once.
-pub(crate) const APPLY_ENTRIES_MAX: usize = 64;
-
-/// The maximum total bytes of entries passed to the apply thread at once.
-pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
 
 /// The number of recent state digests that a member keeps for comparison with its peers.
 pub(crate) const DIGESTS_KEPT: usize = 4096;
@@ -84,15 +113,9 @@ pub(crate) const BUSY_PER_COMMAND: Duration = Duration::from_micros(500);
 /// The longest time for which the member counts as busy after its last command.
 pub(crate) const BUSY_MAX: Duration = Duration::from_millis(50);
 
-/// The size of the state's files, in bytes, below which a start reads and verifies every value.
-pub(crate) const VERIFIED_STATE_BYTES: u64 = 64 << 20;
-
 /// The longest time for which a follower collects commands while its last call to the leader has
 /// no response.
 pub(crate) const FORWARD_WAIT_MAX: Duration = Duration::from_millis(1);
-
-/// The maximum number of lease revoke commands that are moved ahead of other commands in one batch.
-pub(crate) const URGENT_COMMANDS_MAX: usize = 1024;
 
 /// The minimum time for which a leadership transfer pauses writes while its target catches up. The
 /// pause is normally an election timeout, but with short timeouts one slow sync would fail the
@@ -104,6 +127,6 @@ pub(crate) const TRANSFER_ON_SHUTDOWN: Duration = Duration::from_millis(1000);
 
 const _: () = assert!(BATCH_BYTES_MAX <= PENDING_BYTES_MAX);
 const _: () = assert!(BATCH_COMMANDS_MAX <= PENDING_COMMANDS_MAX);
-const _: () = assert!(APPEND_BYTES_MAX <= APPEND_BYTES_IN_FLIGHT_MAX);
+const _: () = assert!(APPEND_BYTES_MAX <= PipelineLimits::DEFAULT.append_bytes_in_flight_max);
 const _: () = assert!(BATCH_BYTES_MAX <= APPEND_BYTES_MAX);
-const _: () = assert!(URGENT_COMMANDS_MAX <= BATCH_COMMANDS_MAX);
+const _: () = assert!(PipelineLimits::DEFAULT.urgent_commands_max <= BATCH_COMMANDS_MAX);

@@ -20,7 +20,7 @@ use store::engine::{CheckpointFile, CheckpointSink, Engine};
 
 use super::task::ApplyTask;
 use super::{ApplyCounters, ToApply};
-use crate::limits;
+use crate::limits::PipelineLimits;
 use crate::runtime::blocking::{BackgroundDrop, BlockingRunner};
 use crate::snapshot::state_copies::StateCopies;
 use crate::types::membership::decode_membership;
@@ -41,6 +41,7 @@ pub(crate) struct Machine {
     flusher: Flusher,
     copies: StateCopies,
     counters: Arc<ApplyCounters>,
+    limits: PipelineLimits,
 }
 
 /// Flushes the storage engine that is currently in use. Installing a snapshot replaces that engine.
@@ -81,8 +82,9 @@ impl Machine {
         flusher: Flusher,
         copies: StateCopies,
         counters: Arc<ApplyCounters>,
+        limits: PipelineLimits,
     ) -> Self {
-        Self { apply, flusher, copies, counters }
+        Self { apply, flusher, copies, counters, limits }
     }
 
     async fn apply_entries(&self, entries: Vec<ToApply>) -> io::Result<()> {
@@ -129,7 +131,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 bytes += batch.bytes().len();
             }
             taken.push((entry, responder));
-            if taken.len() >= limits::APPLY_ENTRIES_MAX || bytes >= limits::APPLY_BYTES_MAX {
+            if taken.len() >= self.limits.apply_entries_max || bytes >= self.limits.apply_bytes_max
+            {
                 self.apply_entries(std::mem::take(&mut taken)).await?;
                 bytes = 0;
             }

@@ -21,7 +21,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use store::{AppliedState, CompactProgress, LogId, MemberId, ResponseMode, StorageError, Store};
 use tokio::sync::watch;
 
-use crate::limits;
 use crate::parts::{Publisher, StateStep};
 use crate::types::membership::{decode_membership, encode_membership};
 use crate::types::{Entry, Membership, Payload, TypeConfig, to_store};
@@ -69,6 +68,7 @@ pub(crate) struct Applier {
     /// Whether a client waits for the compaction, or another compaction was requested meanwhile.
     is_compaction_urgent: bool,
     compaction_line: CompactionLine,
+    compact_rows_max: usize,
 }
 
 impl Applier {
@@ -78,6 +78,7 @@ impl Applier {
         publisher: Arc<dyn Publisher>,
         digests: Arc<Digests>,
         counters: Arc<ApplyCounters>,
+        compact_rows_max: usize,
     ) -> Self {
         let state = store.applied();
         if let Some(log_id) = state.log_id {
@@ -97,6 +98,7 @@ impl Applier {
             compacting,
             is_compaction_urgent: false,
             compaction_line,
+            compact_rows_max,
         }
     }
 
@@ -235,7 +237,7 @@ impl Applier {
     pub(crate) fn compact_step(&mut self) -> Result<bool, StorageError> {
         if self.compacting {
             let began = tokio::time::Instant::now();
-            let progress = self.store.compact_step(limits::COMPACT_ROWS_MAX)?;
+            let progress = self.store.compact_step(self.compact_rows_max)?;
             self.compacting = match progress {
                 CompactProgress::Finished { revision, .. } => {
                     revision < self.store.reader().compacted_revision()
@@ -297,6 +299,7 @@ mod tests {
             Arc::new(NoPublisher),
             Arc::default(),
             Arc::default(),
+            crate::limits::COMPACT_ROWS_MAX,
         );
         applier.compact_step().unwrap();
         let requests = [

@@ -19,7 +19,8 @@ use store::{AppliedState, LogId, StorageError};
 use tokio::sync::oneshot;
 
 use super::{Applier, ToApply};
-use crate::limits::{BUSY_MAX, BUSY_PER_COMMAND, COMPACTION_REST_FACTOR};
+use crate::limits::{BUSY_MAX, BUSY_PER_COMMAND, COMPACT_ROWS_MAX, COMPACTION_REST_FACTOR};
+use crate::runtime::tasks::ThreadStep;
 
 /// A handle to the applier. Clones share it.
 #[derive(Clone)]
@@ -59,7 +60,13 @@ impl ApplyTask {
     pub(crate) async fn apply(&self, entries: Vec<ToApply>) -> io::Result<()> {
         match self {
             Self::Thread(jobs, _) => submit_job(jobs, |done| Job::Apply(entries, done)).await?,
-            Self::Inline(applier) => applier.lock().apply(entries),
+            Self::Inline(applier) => {
+                for entry in entries {
+                    ThreadStep::Apply.wait_for_turn().await;
+                    applier.lock().apply(vec![entry]).map_err(fatal)?;
+                }
+                Ok(())
+            }
         }
         .map_err(fatal)
     }
@@ -68,7 +75,10 @@ impl ApplyTask {
     pub(crate) async fn install(&self, engine: Arc<dyn Engine>) -> io::Result<AppliedState> {
         match self {
             Self::Thread(jobs, _) => submit_job(jobs, |done| Job::Install(engine, done)).await?,
-            Self::Inline(applier) => applier.lock().install(engine),
+            Self::Inline(applier) => {
+                ThreadStep::Apply.wait_for_turn().await;
+                applier.lock().install(engine)
+            }
         }
         .map_err(fatal)
     }
@@ -90,17 +100,26 @@ impl ApplyTask {
         .map_err(fatal)
     }
 
-    /// Runs one compaction step in inline mode. With a thread, only checks whether the thread's
-    /// compaction has failed.
+    /// Compacts up to [`COMPACT_ROWS_MAX`] rows in inline mode. With a thread, only checks whether
+    /// the thread's compaction has failed.
     ///
     /// *Errors*: compaction failed; the next job gets the underlying error.
-    pub(crate) fn compact_step(&self) -> io::Result<()> {
+    pub(crate) async fn compact_step(&self) -> io::Result<()> {
         match self {
             Self::Thread(_, failed) if failed.load(Ordering::Acquire) => {
                 Err(io::Error::other("compacting failed"))
             }
             Self::Thread(..) => Ok(()),
-            Self::Inline(applier) => applier.lock().compact_step().map(|_more| ()).map_err(fatal),
+            Self::Inline(applier) => {
+                let steps = COMPACT_ROWS_MAX.div_ceil(applier.lock().compact_rows_max);
+                for _ in 0..steps {
+                    if !applier.lock().compact_step().map_err(fatal)? {
+                        break;
+                    }
+                    ThreadStep::Compact.wait_for_turn().await;
+                }
+                Ok(())
+            }
         }
     }
 
@@ -234,9 +253,9 @@ mod tests {
         let (sender, jobs) = mpsc::channel();
         let failed = Arc::new(AtomicBool::new(false));
         let task = ApplyTask::Thread(sender, Arc::clone(&failed));
-        task.compact_step().expect("nothing has failed");
+        task.compact_step().await.expect("nothing has failed");
         failed.store(true, Ordering::Release);
-        task.compact_step().expect_err("the error reaches the member's supervisor");
+        task.compact_step().await.expect_err("the error reaches the member's supervisor");
         std::thread::spawn(move || fail_next_job(&jobs, StorageError::Injected("in a table")));
         task.state().await.expect_err("the state is unavailable");
         let message = task.durable().await.expect_err("the reason").to_string();

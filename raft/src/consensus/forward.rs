@@ -19,8 +19,9 @@ use tokio::sync::{Notify, oneshot};
 
 use super::Core;
 use crate::errors::PeerError;
-use crate::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, FORWARD_WAIT_MAX};
+use crate::limits::{FORWARD_WAIT_MAX, PipelineLimits};
 use crate::peer::Lane;
+use crate::runtime::tasks;
 
 type ForwardResult = Result<ProposeResponse, PeerError>;
 
@@ -55,17 +56,19 @@ impl Forwarder {
     }
 
     /// Empties the queue, and returns the commands of each call.
-    fn take_calls(&self) -> Vec<Vec<ForwardedCommand>> {
+    fn take_calls(&self, limits: &PipelineLimits) -> Vec<Vec<ForwardedCommand>> {
         let accepts_batches = *self.accepts_batches.lock();
         let queue = std::mem::take(&mut *self.queue.lock());
         let (mut calls, mut bytes) = (Vec::<Vec<ForwardedCommand>>::new(), 0);
         for next in queue {
             let next_bytes = next.command.encoded_len();
             bytes += next_bytes;
-            let may_join = accepts_batches == Some(next.to) && bytes <= BATCH_BYTES_MAX;
+            let may_join = accepts_batches == Some(next.to) && bytes <= limits.batch_bytes_max;
             match calls.last_mut() {
                 Some(call)
-                    if may_join && call[0].to == next.to && call.len() < BATCH_COMMANDS_MAX =>
+                    if may_join
+                        && call[0].to == next.to
+                        && call.len() < limits.batch_commands_max =>
                 {
                     call.push(next);
                 }
@@ -88,8 +91,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             () = core.forwarder.wakeup.notified() => {}
         }
         let mut last_call = None;
-        for commands in core.forwarder.take_calls() {
-            last_call = Some(tokio::spawn(send(Arc::clone(&core), commands)));
+        for commands in core.forwarder.take_calls(&core.config.pipeline) {
+            last_call = Some(tasks::spawn(send(Arc::clone(&core), commands)));
         }
         if let Some(call) = last_call {
             drop(tokio::time::timeout(FORWARD_WAIT_MAX, call).await);
@@ -140,6 +143,7 @@ mod tests {
     use raft_proto::log::command::Request;
 
     use super::*;
+    use crate::limits::BATCH_BYTES_MAX;
 
     /// Returns the number of commands in each call, for commands with these terms and sizes.
     fn calls(accepting_term: u64, commands: &[(u64, usize)]) -> Vec<usize> {
@@ -150,7 +154,7 @@ mod tests {
             let command = Command { header: None, request: Some(Request::Put(put)) };
             assert!(forwarder.forward(command, (MemberId(1), *term)).now_or_never().is_none());
         }
-        forwarder.take_calls().iter().map(Vec::len).collect()
+        forwarder.take_calls(&PipelineLimits::DEFAULT).iter().map(Vec::len).collect()
     }
 
     #[test]

@@ -46,6 +46,7 @@ use crate::peer::{Lane, LeaderCalls, PeerAddress, PeerHandler, Transport};
 use crate::propose::admission::Admission;
 use crate::propose::batcher::Batcher;
 use crate::runtime::blocking::BlockingRunner;
+use crate::runtime::tasks;
 use crate::snapshot::state_copies::SnapshotsUnderWay;
 use crate::types::membership::{is_learner, is_pending};
 use crate::types::to_store;
@@ -200,7 +201,7 @@ impl Core {
             let raft = self.raft.clone();
             // Shut down on a separate task, because the core is often waiting for the caller that
             // stops it.
-            drop(self.runtime.spawn(async move { raft.shutdown().await }));
+            drop(self.runtime.spawn(tasks::adopt(async move { raft.shutdown().await })));
         }
     }
 

@@ -22,6 +22,7 @@ use crate::errors::ReadIndexError;
 use crate::leadership::Leadership;
 use crate::peer::Lane;
 use crate::runtime::deliveries::Deliveries;
+use crate::runtime::tasks;
 use crate::types::to_store;
 
 type Round = Result<Option<LogId>, ReadIndexError>;
@@ -80,7 +81,7 @@ impl ReadIndex {
             let notify_guard = NotifyOnDrop(Arc::clone(&self.shared));
             // The later reads depend on this notification, so it gets its own task: this future may
             // be part of a stream that is not polled while its client does not read.
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 // Yield so that reads from other runnable tasks can join the same round.
                 tokio::task::yield_now().await;
                 drop(notify_guard);

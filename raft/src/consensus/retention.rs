@@ -161,7 +161,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             () = core.stopped() => return,
             () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
-        if core.apply.compact_step().is_err() {
+        if core.apply.compact_step().await.is_err() {
             // Trigger a flush, which returns the storage error and stops the member. An idle member
             // might otherwise not notice the error for a long time.
             drop(core.raft.trigger().snapshot().await);

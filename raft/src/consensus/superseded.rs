@@ -16,16 +16,14 @@ use store::MemberId;
 
 use super::membership::removal;
 use super::{Consensus, Core};
+use crate::identity::proofs::{is_former_member, proves_superseded};
 use crate::peer::Lane;
-
-/// The revision of a store to which no key was ever written.
-const EMPTY_REVISION: i64 = 1;
+use crate::runtime::tasks;
 
 /// Stops this member if the header of an incoming call shows that it has lost its data.
 pub(super) fn stop_if_superseded(core: &Arc<Core>, header: Option<&PeerHeader>) {
-    let Some(header) = header.filter(|it| core.identity.is_for_other_directory(it)) else { return };
-    let is_proven = header.from_leader || core.reader.revision().0 <= EMPTY_REVISION;
-    if !is_proven || core.is_stopped() || core.fault.get().is_some() {
+    let Some(header) = header.filter(|it| proves_superseded(&**core, it)) else { return };
+    if core.is_stopped() || core.fault.get().is_some() {
         return;
     }
     let (own, witness) = (core.identity.member_id(), MemberId(header.from_member_id));
@@ -40,7 +38,7 @@ pub(super) fn stop_if_superseded(core: &Arc<Core>, header: Option<&PeerHeader>) 
     let has_served = core.reader.applied_index() > 0;
     let (runtime, core) = (&core.runtime, Arc::clone(core));
     // The work gets its own task, because the caller can go away.
-    drop(runtime.spawn(async move {
+    drop(runtime.spawn(tasks::adopt(async move {
         // Order: the process may exit as soon as the member stops.
         if has_served {
             let identity = Arc::clone(&core.identity);
@@ -50,7 +48,7 @@ pub(super) fn stop_if_superseded(core: &Arc<Core>, header: Option<&PeerHeader>) 
             }
         }
         core.stop_with_fault(fault);
-    }));
+    })));
 }
 
 /// While this member is a confirmed leader, tells each member that does not follow it which data
@@ -95,7 +93,7 @@ async fn notify_member(core: &Core, member: MemberId) -> Option<HelloResponse> {
     // A wiped founder may run with its old flags at the address of its replacement. It ignores
     // calls for another ID, because a wrong peer URL must not stop a member.
     let responder = MemberId(response.member_id);
-    if removal::is_former_member(core, responder) {
+    if is_former_member(core, responder) {
         drop(notify(responder).await);
     }
     Some(response)

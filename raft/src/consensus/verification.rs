@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{Consensus, Core};
-use crate::limits::VERIFIED_STATE_BYTES;
 use crate::log::ReadFailure;
 
 /// The size of a part, and the pause before each. They limit the reading to 20 MiB a second.
@@ -22,7 +21,7 @@ impl Consensus {
         let core = &self.core;
         let verify = async {
             // A small state was verified when it was opened.
-            if core.reader.sizes().total_bytes < VERIFIED_STATE_BYTES {
+            if core.reader.sizes().total_bytes < core.config.pipeline.verified_state_bytes {
                 sleep(pause).await;
             }
             loop {

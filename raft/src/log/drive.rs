@@ -6,8 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt as _;
+
 use super::entry::LogEntry;
 use super::handle::Driver;
+use super::writer::PendingRecord;
+use crate::runtime::tasks::ThreadStep;
 
 /// How long the log is idle before it records its last sync.
 const IDLE_AFTER: Duration = Duration::from_millis(50);
@@ -45,6 +49,40 @@ impl SyncLatency {
     pub fn total(&self) -> Duration {
         Duration::from_nanos(self.total_ns.load(Ordering::Relaxed))
     }
+}
+
+impl<E: LogEntry> Driver<E> {
+    /// Writes and syncs all queued records, then runs their callbacks.
+    ///
+    /// *Errors*: none; a disk error is passed to all current and later callers.
+    pub(crate) fn step(&mut self, sync_timer: impl FnOnce(&mut dyn FnMut())) {
+        let round = self.run_round(sync_timer, |_| std::future::ready(()));
+        round.now_or_never().expect("a round waits only for its turns");
+    }
+
+    /// Does the work of [`Self::step`], and awaits `turn` wherever other threads can get ahead.
+    async fn run_round<F: Future<Output = ()>>(
+        &mut self,
+        sync_timer: impl FnOnce(&mut dyn FnMut()),
+        turn: fn(ThreadStep) -> F,
+    ) {
+        let queue = self.take_queue();
+        let has_purge = queue.iter().any(|record| matches!(record, PendingRecord::Purge(_)));
+        turn(ThreadStep::Write).await;
+        let written = self.write(&queue);
+        turn(ThreadStep::Sync).await;
+        let mut outcome = written.and_then(|placed| self.sync(&queue, placed, sync_timer));
+        if has_purge {
+            turn(ThreadStep::Recycle).await;
+            outcome = outcome.and_then(|()| self.recycle());
+        }
+        turn(ThreadStep::Acknowledge).await;
+        self.acknowledge(outcome);
+    }
+}
+
+fn sync_untimed(sync: &mut dyn FnMut()) {
+    sync();
 }
 
 /// Drives the log from an OS thread, "engram-log", until it is closed or its disk fails.
@@ -90,7 +128,9 @@ impl SyncTime {
         self.0.store(microseconds, Ordering::Relaxed);
     }
 
-    fn get(&self) -> Duration {
+    /// Returns the duration of the next sync.
+    #[must_use]
+    pub fn get(&self) -> Duration {
         Duration::from_micros(self.0.load(Ordering::Relaxed))
     }
 }
@@ -101,10 +141,11 @@ pub async fn on_runtime<E: LogEntry>(mut driver: Driver<E>, sync_takes: SyncTime
     while !driver.is_finished() {
         if driver.has_work() {
             tokio::time::sleep(sync_takes.get()).await;
-            driver.step(|sync| sync());
+            driver.run_round(sync_untimed, ThreadStep::wait_for_turn).await;
         } else if driver.owes_mark() {
             let idle = tokio::time::timeout(IDLE_AFTER, driver.wake().notified()).await;
             if idle.is_err() {
+                ThreadStep::Mark.wait_for_turn().await;
                 driver.idle();
             }
         } else {

@@ -22,7 +22,7 @@ use super::format::{LogOwner, NUMBER_MAX, new_salt, segment_name};
 use super::recover::{TornTail, read_entry, recover, verify_up_to};
 use super::state::{EntryLocation, LogPosition, LogState, RecordLocation};
 use super::wake::Wake;
-use super::writer::{LogWriter, PendingRecord};
+use super::writer::{EntryLocations, LogWriter, PendingRecord};
 
 /// A callback that runs once, when its write has become durable or has failed for good.
 pub type SyncCallback = Box<dyn FnOnce(io::Result<()>) + Send>;
@@ -433,57 +433,56 @@ impl<E: LogEntry> Driver<E> {
         (front.closing && front.queue.is_empty()) || front.failed.is_some()
     }
 
-    /// Writes and syncs all queued records, then runs their callbacks. Returns whether it synced.
-    ///
-    /// *Errors*: none; a disk error is passed to all current and later callers.
-    pub(crate) fn step(&mut self, sync_timer: impl FnOnce(&mut dyn FnMut())) -> bool {
-        let queue = {
-            let mut front = self.shared.front();
-            self.in_flight = std::mem::take(&mut front.done);
-            front.writing_since = front.queued_since.take();
-            let mut queue = std::mem::take(&mut front.queue);
-            queue.extend(front.take_commit());
-            queue
-        };
-        let synced = queue.iter().any(PendingRecord::needs_sync) || !self.in_flight.is_empty();
-        match self.write_and_sync(&queue, synced, sync_timer) {
-            Ok(()) => self.in_flight.drain(..).for_each(|done| done(Ok(()))),
-            Err(error) => self.fail(&error),
-        }
-        synced
+    /// Takes all queued records and their callbacks.
+    pub(super) fn take_queue(&mut self) -> Vec<PendingRecord<E>> {
+        let mut front = self.shared.front();
+        self.in_flight = std::mem::take(&mut front.done);
+        front.writing_since = front.queued_since.take();
+        let mut queue = std::mem::take(&mut front.queue);
+        queue.extend(front.take_commit());
+        queue
     }
 
-    fn write_and_sync(
+    pub(super) fn write(&mut self, queue: &[PendingRecord<E>]) -> io::Result<EntryLocations> {
+        self.writer.write(queue)
+    }
+
+    /// Syncs the written records, and lets readers find their entries in the files.
+    pub(super) fn sync(
         &mut self,
         queue: &[PendingRecord<E>],
-        sync: bool,
+        placed: EntryLocations,
         sync_timer: impl FnOnce(&mut dyn FnMut()),
     ) -> io::Result<()> {
-        let placed = self.writer.write(queue)?;
-        if sync {
+        if queue.iter().any(PendingRecord::needs_sync) || !self.in_flight.is_empty() {
             let mut outcome = Ok(());
             sync_timer(&mut || outcome = self.writer.sync());
             outcome?;
             self.shared.backlog.synced(queue.iter().map(PendingRecord::entry_bytes).sum());
         }
-        let purged = queue.iter().any(|record| matches!(record, PendingRecord::Purge(_)));
         let mut front = self.shared.front();
         for (position, location) in placed {
             front.state.set_location(position, location);
         }
         front.writing_since = None;
         front.state.trim();
-        drop(front);
-        if purged {
-            let first_kept = self.writer.recycle()?;
-            self.forget_readers(first_kept);
-        }
         Ok(())
     }
 
-    fn forget_readers(&self, first_kept: u64) {
+    /// Releases the segments that the synced purges have freed.
+    pub(super) fn recycle(&mut self) -> io::Result<()> {
+        let first_kept = self.writer.recycle()?;
         let mut readers = self.shared.readers.lock().unwrap_or_else(PoisonError::into_inner);
         readers.retain(|segment, _| *segment >= first_kept);
+        Ok(())
+    }
+
+    /// Runs the callbacks of the taken records.
+    pub(super) fn acknowledge(&mut self, outcome: io::Result<()>) {
+        match outcome {
+            Ok(()) => self.in_flight.drain(..).for_each(|done| done(Ok(()))),
+            Err(error) => self.fail(&error),
+        }
     }
 
     fn fail(&mut self, error: &io::Error) {

@@ -30,6 +30,7 @@ use super::format::LogOwner;
 use super::handle::{Log, LogLimits, LogStart};
 use super::state::LogPosition;
 use crate::runtime::blocking::BlockingRunner;
+use crate::runtime::tasks;
 use crate::types::{
     Entry, Payload, RaftLogId, TypeConfig, Vote, entry_from_message, entry_to_message, from_store,
     log_id,
@@ -155,7 +156,7 @@ pub fn open(
     };
     let (thread, task) = match drive {
         Drive::Thread => (Some(on_thread(driver, Arc::clone(&latency))?), None),
-        Drive::Caller { sync_takes } => (None, Some(tokio::spawn(on_runtime(driver, sync_takes)))),
+        Drive::Caller { sync_takes } => (None, Some(tasks::spawn(on_runtime(driver, sync_takes)))),
     };
     let (thread, task) = (Mutex::new(thread), Mutex::new(task));
     let running = RunningLog { log: log.clone(), thread, task, latency };

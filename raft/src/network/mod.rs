@@ -34,6 +34,7 @@ use crate::apply::machine::SnapshotData;
 use crate::errors::PeerError;
 use crate::identity::local::LocalIdentity;
 use crate::leadership::links::LeaderLinks;
+use crate::limits::PipelineLimits;
 use crate::peer::{Lane, PeerAddress, PeerHandler, Transport, convert};
 use crate::runtime::blocking::BlockingRunner;
 use crate::types::{PeerNode, TypeConfig, Vote};
@@ -63,6 +64,7 @@ pub(crate) struct NetworkContext {
     pub(crate) outages: Outages,
     pub(crate) space: Arc<crate::space::SpaceLedger>,
     pub(crate) blocking: BlockingRunner,
+    pub(crate) limits: PipelineLimits,
 }
 
 impl Network {

@@ -21,7 +21,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::{LaneClient, rpc_error};
 use crate::apply::digest::Digests;
 use crate::errors::PeerError;
-use crate::limits;
+use crate::limits::PipelineLimits;
 use crate::peer::{Lane, convert};
 use crate::types::{TypeConfig, to_store};
 
@@ -45,7 +45,7 @@ impl LaneClient {
         let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
         let term = first.vote.leader_id.term;
         let header = self.header().await?;
-        let window = Window::default();
+        let window = Window::new(&self.shared.limits);
         let requests = bounded_requests(
             stream::iter([first]).chain(input).boxed(),
             window.clone(),
@@ -137,26 +137,26 @@ impl AppendResponseStream<'_> {
 struct Window {
     messages: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
+    bytes_max: usize,
     sent: Arc<Mutex<VecDeque<(OwnedSemaphorePermit, OwnedSemaphorePermit)>>>,
     /// Whether openraft has sent its last request on this stream.
     is_closed: Arc<AtomicBool>,
 }
 
-impl Default for Window {
-    fn default() -> Self {
+impl Window {
+    fn new(limits: &PipelineLimits) -> Self {
         Self {
-            messages: Arc::new(Semaphore::new(limits::APPENDS_IN_FLIGHT_MAX)),
-            bytes: Arc::new(Semaphore::new(limits::APPEND_BYTES_IN_FLIGHT_MAX)),
+            messages: Arc::new(Semaphore::new(limits.appends_in_flight_max)),
+            bytes: Arc::new(Semaphore::new(limits.append_bytes_in_flight_max)),
+            bytes_max: limits.append_bytes_in_flight_max,
             sent: Arc::default(),
             is_closed: Arc::default(),
         }
     }
-}
 
-impl Window {
     async fn acquire(&self, bytes: usize) {
         // One message larger than the whole window takes all of it.
-        let bytes = bytes.min(limits::APPEND_BYTES_IN_FLIGHT_MAX);
+        let bytes = bytes.min(self.bytes_max);
         let bytes = u32::try_from(bytes).expect("the window fits into 32 bits");
         let message = Arc::clone(&self.messages).acquire_owned();
         let message = message.await.expect("the semaphore is never closed");

@@ -74,7 +74,8 @@ impl LaneClient {
             copies.release(&copy);
         }
         let held_bytes = offered?.held_bytes;
-        let transfer = peer.snapshot(outgoing.chunks(&held_bytes));
+        let chunk_bytes = self.shared.limits.snapshot_chunk_bytes;
+        let transfer = peer.snapshot(outgoing.chunks(&held_bytes, chunk_bytes));
         let response = await_with_idle_timeout(&copy, transfer).await;
         if matches!(response, Err(PeerError::Damaged(_))) {
             copy.request_verification();

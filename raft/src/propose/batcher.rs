@@ -1,6 +1,6 @@
 //! Batches pending commands into log entries.
 //!
-//! A batch is submitted as soon as fewer than `BATCHES_UNCOMMITTED_MAX` batches are uncommitted. A
+//! A batch is submitted as soon as fewer than `batches_uncommitted_max` batches are uncommitted. A
 //! lone command is therefore submitted immediately; under load, all commands that arrived while the
 //! disk and the network were busy share one entry. There is no timer and no fixed batch size.
 //! Nothing is submitted while this member's log has too many unsynced bytes.
@@ -26,9 +26,10 @@ use tokio::sync::Notify;
 use super::admission::{Admission, Permit};
 use crate::Raft;
 use crate::apply::waiters::Waiters;
+use crate::config::MemberConfig;
 use crate::errors::ProposeError;
-use crate::limits;
-use crate::log::{LogLimits, RunningLog};
+use crate::limits::PipelineLimits;
+use crate::log::RunningLog;
 use crate::types::{Callback, EncodedBatch, TypeConfig};
 
 /// The queue through which commands enter the Raft log. Clones share the queue.
@@ -50,6 +51,7 @@ struct BatcherState {
     reader: Reader,
     log: Arc<RunningLog>,
     unsynced_bytes_max: usize,
+    limits: PipelineLimits,
 }
 
 #[derive(Default)]
@@ -75,7 +77,7 @@ impl Batcher {
         waiters: Waiters,
         reader: Reader,
         log: Arc<RunningLog>,
-        log_limits: LogLimits,
+        config: &MemberConfig,
     ) -> Self {
         Self {
             shared: Arc::new(BatcherState {
@@ -87,7 +89,8 @@ impl Batcher {
                 waiters,
                 reader,
                 log,
-                unsynced_bytes_max: log_limits.unsynced_bytes_max,
+                unsynced_bytes_max: config.log_limits.unsynced_bytes_max,
+                limits: config.pipeline,
             }),
         }
     }
@@ -144,7 +147,7 @@ impl Batcher {
     pub(crate) async fn run(self, raft: Raft) {
         while !self.shared.closed.load(Ordering::Acquire) {
             self.shared.log.backlog().wait_until_below(self.shared.unsynced_bytes_max).await;
-            let Some(taken) = self.shared.queue.lock().take_batch() else {
+            let Some(taken) = self.shared.queue.lock().take_batch(&self.shared.limits) else {
                 self.shared.wakeup.notified().await;
                 continue;
             };
@@ -224,14 +227,14 @@ impl Drop for WakeGuard<'_> {
 
 impl Queue {
     /// Takes the next batch if one may be submitted, and counts it as uncommitted.
-    fn take_batch(&mut self) -> Option<Vec<QueuedCommand>> {
-        if self.pauses > 0 || self.batches_uncommitted >= limits::BATCHES_UNCOMMITTED_MAX {
+    fn take_batch(&mut self, limits: &PipelineLimits) -> Option<Vec<QueuedCommand>> {
+        if self.pauses > 0 || self.batches_uncommitted >= limits.batches_uncommitted_max {
             return None;
         }
         let mut taken = Vec::new();
-        let mut bytes = 0;
-        take_into(&mut taken, &mut bytes, &mut self.urgent, limits::URGENT_COMMANDS_MAX);
-        take_into(&mut taken, &mut bytes, &mut self.ordinary, limits::BATCH_COMMANDS_MAX);
+        let mut free_bytes = limits.batch_bytes_max;
+        take_into(&mut taken, &mut free_bytes, &mut self.urgent, limits.urgent_commands_max);
+        take_into(&mut taken, &mut free_bytes, &mut self.ordinary, limits.batch_commands_max);
         if taken.is_empty() {
             return None;
         }
@@ -246,17 +249,17 @@ impl Queue {
 
 fn take_into(
     taken: &mut Vec<QueuedCommand>,
-    bytes: &mut usize,
+    free_bytes: &mut usize,
     from: &mut VecDeque<QueuedCommand>,
     commands_max: usize,
 ) {
     while taken.len() < commands_max {
         let Some(next) = from.front() else { return };
-        let is_full = *bytes + next.bytes > limits::BATCH_BYTES_MAX;
+        let is_full = next.bytes > *free_bytes;
         if taken.first().is_some_and(|first| is_full || first.term != next.term) {
             return;
         }
-        *bytes += next.bytes;
+        *free_bytes = free_bytes.saturating_sub(next.bytes);
         taken.extend(from.pop_front());
     }
 }

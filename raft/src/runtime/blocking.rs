@@ -4,12 +4,16 @@
 
 use std::io;
 
+use futures::future::BoxFuture;
+
+use super::tasks::{self, ThreadStep};
+
 /// Runs blocking work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BlockingRunner {
     /// Runs the work on tokio's blocking threads, off the async runtime.
     Threads,
-    /// Runs the work inline. The simulation has no threads, and its files do not block.
+    /// Runs the work on the runtime. The simulation has no threads, and its files do not block.
     Inline,
 }
 
@@ -22,7 +26,16 @@ impl BlockingRunner {
         work: impl FnOnce() -> T + Send + 'static,
     ) -> io::Result<T> {
         match self {
-            Self::Inline => Ok(work()),
+            Self::Inline => {
+                let Some(delay) = ThreadStep::Blocking.delay() else { return Ok(work()) };
+                let task: BoxFuture<'static, T> = Box::pin(async move {
+                    tokio::time::sleep(delay / 2).await;
+                    let result = work();
+                    tokio::time::sleep(delay / 2).await;
+                    result
+                });
+                tasks::spawn(task).await.map_err(io::Error::other)
+            }
             Self::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),
         }
     }

@@ -20,7 +20,6 @@ use raft_proto::peer::{self, snapshot_chunk::Part};
 use store::engine::{CheckpointFile, CheckpointSink, Engines};
 
 use crate::errors::PeerError;
-use crate::limits;
 use crate::peer::convert;
 use crate::runtime::blocking::{BackgroundDrop, BlockingRunner};
 use crate::types::{SnapshotMeta, Vote};
@@ -55,7 +54,11 @@ impl OutgoingSnapshot {
 
     /// Returns the chunks of the snapshot, skipping the bytes of each file that the peer already
     /// has.
-    pub(crate) fn chunks(self, held_bytes: &[u64]) -> BoxStream<'static, peer::SnapshotChunk> {
+    pub(crate) fn chunks(
+        self,
+        held_bytes: &[u64],
+        chunk_bytes: usize,
+    ) -> BoxStream<'static, peer::SnapshotChunk> {
         let Self { copy, begin } = self;
         let files = copy.files().files();
         let missing = resume_positions(files, held_bytes);
@@ -68,7 +71,9 @@ impl OutgoingSnapshot {
             "held-bytes" = total_bytes - sent_bytes,
             "sending database snapshot"
         );
-        let data = stream::unfold(missing, move |missing| next_piece(Arc::clone(&copy), missing));
+        let data = stream::unfold(missing, move |missing| {
+            next_piece(Arc::clone(&copy), missing, chunk_bytes)
+        });
         let begin = stream::iter([part(Part::Begin(begin))]);
         let end = stream::iter([part(Part::End(peer::SnapshotEnd { total_bytes }))]);
         // A read error ends the data early, so the snapshot is incomplete and the peer does not
@@ -123,6 +128,7 @@ type Piece = Result<peer::SnapshotChunk, ()>;
 async fn next_piece(
     copy: Arc<StateCopy>,
     mut missing: VecDeque<TransferPosition>,
+    chunk_bytes: usize,
 ) -> Option<(Piece, VecDeque<TransferPosition>)> {
     let at = missing.pop_front()?;
     let file = copy.files().files().get(at.file)?.clone();
@@ -131,7 +137,7 @@ async fn next_piece(
     let name = file.name.clone();
     let read = copy
         .blocking
-        .run(move || source.files().read(&name, at.offset, limits::SNAPSHOT_CHUNK_BYTES))
+        .run(move || source.files().read(&name, at.offset, chunk_bytes))
         .await
         .and_then(|read| read.map_err(io::Error::other));
     let data = match read {

@@ -21,6 +21,7 @@ use raft_proto::peer;
 use store::{MemberId, Reader, Store, StoreOptions};
 use tokio::sync::watch;
 
+use crate::Raft;
 use crate::apply::digest::Digests;
 use crate::apply::machine::{Flusher, Machine};
 use crate::apply::task::ApplyTask;
@@ -38,6 +39,7 @@ use crate::identity::local::{KnownPeers, LocalIdentity, check_not_superseded};
 use crate::identity::{ClusterId, DataMark, IDENTITY_FILE, Identity};
 use crate::leadership::links::LeaderLinks;
 use crate::leadership::{self, Contact, Leadership};
+use crate::limits::PipelineLimits;
 use crate::log::{self, Drive, LogOwner, RaftLog, RunningLog};
 use crate::network::acknowledgements::Acknowledgements;
 use crate::network::log_floor::LogFloor;
@@ -48,11 +50,11 @@ use crate::peer::{Lane, PeerAddress};
 use crate::propose::admission::Admission;
 use crate::propose::batcher::Batcher;
 use crate::runtime::blocking::BlockingRunner;
+use crate::runtime::tasks;
 use crate::runtime::thread::RaftThread;
 use crate::snapshot::receiving::SnapshotReceiver;
 use crate::snapshot::state_copies::{SnapshotsUnderWay, StateCopies};
 use crate::types::Runtime;
-use crate::{Raft, limits};
 use force_guard::ForceGuard;
 use force_new::force_new_cluster;
 use member_matcher::MemberMatcher;
@@ -114,7 +116,7 @@ async fn start_in_scope(
         RuntimeChoice::Dedicated => BlockingRunner::Threads,
         RuntimeChoice::Caller { .. } => BlockingRunner::Inline,
     };
-    let state = open_state(&parts, blocking).await?;
+    let state = open_state(&parts, config.pipeline, blocking).await?;
     let apply = state.apply.clone();
     let started = start_on(config, parts, identity, state).await;
     if started.is_err() {
@@ -160,10 +162,12 @@ async fn start_on(
             outages: Outages::new(Arc::clone(&state.contact)),
             space: Arc::clone(&state.space),
             blocking,
+            limits: config.pipeline,
         }),
     };
     let (apply, flusher) = (state.apply.clone(), state.flusher.clone());
-    let machine = Machine::new(apply, flusher, state.copies.clone(), Arc::clone(&state.counters));
+    let counters = Arc::clone(&state.counters);
+    let machine = Machine::new(apply, flusher, state.copies.clone(), counters, config.pipeline);
     let id = identity.member_id().0;
     let raft_config = Arc::new(core_config(&config)?);
     let raft = Raft::new(id, raft_config, network, log, machine).await;
@@ -209,12 +213,13 @@ struct OpenState {
 
 async fn open_state(
     parts: &ConsensusParts,
+    limits: PipelineLimits,
     blocking: BlockingRunner,
 ) -> Result<OpenState, StartError> {
     let engines = Arc::clone(&parts.engines);
     let opened = blocking.run(move || {
         let engine = engines.open_current()?;
-        let options = StoreOptions { unverified_from_bytes: Some(limits::VERIFIED_STATE_BYTES) };
+        let options = StoreOptions { unverified_from_bytes: Some(limits.verified_state_bytes) };
         Store::open(Arc::clone(&engine), options).map(|store| (engine, store))
     });
     let (engine, store) = opened.await??;
@@ -228,6 +233,7 @@ async fn open_state(
         Arc::clone(&parts.publisher),
         Arc::clone(&digests),
         Arc::clone(&counters),
+        limits.compact_rows_max,
     );
     let applied = applier.watch_applied();
     let apply = match parts.runtime {
@@ -309,7 +315,7 @@ fn core_config(config: &MemberConfig) -> Result<openraft::Config, StartError> {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 3_600_000,
-        max_payload_entries: limits::APPEND_ENTRIES_MAX,
+        max_payload_entries: config.pipeline.append_entries_max,
         // Retry quickly at first, then once per heartbeat interval, so that a recovered peer is
         // found quickly.
         backoff: Some(format!("10ms 20ms ...{}ms", timing.heartbeat_ms.max(20))),
@@ -357,7 +363,7 @@ fn assemble(
         state.waiters.clone(),
         state.reader.clone(),
         Arc::clone(&log),
-        config.log_limits,
+        &config,
     );
     let contact = state.contact;
     let (leadership_sender, leadership_changes) = watch::channel(Leadership::default());
@@ -407,26 +413,26 @@ fn assemble(
         thread: parking_lot::Mutex::new(None),
         config,
     });
-    tokio::spawn(observe);
-    tokio::spawn(batcher.run(raft));
+    tasks::spawn(observe);
+    tasks::spawn(batcher.run(raft));
     start_tasks(&core);
     core
 }
 
 /// Starts the background tasks, which run until the member stops.
 fn start_tasks(core: &Arc<Core>) {
-    tokio::spawn(raft_clock::send_heartbeats(Arc::clone(core)));
-    tokio::spawn(raft_clock::campaign(Arc::clone(core)));
-    tokio::spawn(leader_probe::run(Arc::clone(core)));
-    tokio::spawn(handover::run(Arc::clone(core)));
-    tokio::spawn(core.read_index.clone().run(Arc::clone(core)));
-    tokio::spawn(forward::run(Arc::clone(core)));
-    tokio::spawn(retention::run(Arc::clone(core)));
-    tokio::spawn(crate::consensus::disk_space::run(Arc::clone(core)));
-    tokio::spawn(removal::watch_for_removal(Arc::clone(core)));
-    tokio::spawn(pending_voters::promote_pending_voters(Arc::clone(core)));
-    tokio::spawn(marks::run(Arc::clone(core)));
-    tokio::spawn(superseded::notify_silent_members(Arc::clone(core)));
+    tasks::spawn(raft_clock::send_heartbeats(Arc::clone(core)));
+    tasks::spawn(raft_clock::campaign(Arc::clone(core)));
+    tasks::spawn(leader_probe::run(Arc::clone(core)));
+    tasks::spawn(handover::run(Arc::clone(core)));
+    tasks::spawn(core.read_index.clone().run(Arc::clone(core)));
+    tasks::spawn(forward::run(Arc::clone(core)));
+    tasks::spawn(retention::run(Arc::clone(core)));
+    tasks::spawn(crate::consensus::disk_space::run(Arc::clone(core)));
+    tasks::spawn(removal::watch_for_removal(Arc::clone(core)));
+    tasks::spawn(pending_voters::promote_pending_voters(Arc::clone(core)));
+    tasks::spawn(marks::run(Arc::clone(core)));
+    tasks::spawn(superseded::notify_silent_members(Arc::clone(core)));
 }
 
 /// Reads the identity of the data directory, or creates one after querying the peers.

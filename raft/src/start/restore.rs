@@ -63,6 +63,7 @@ pub fn build_restored_state(plan: &RestorePlan) -> Result<RestoredState, StartEr
         timing: Timing::default(),
         retention: Retention::default(),
         log_limits: LogLimits::default(),
+        pipeline: crate::limits::PipelineLimits::DEFAULT,
         bootstrap_timeout: std::time::Duration::ZERO,
         seed: plan.seed,
     };

@@ -14,20 +14,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry as _;
-use openraft::impls::{TokioRuntime, leader_id_std};
+use openraft::impls::leader_id_std;
 use openraft::vote::{RaftLeaderId as _, RaftVote as _};
 use openraft_rt::deterministic_rng::DeterministicRng;
 use parking_lot::Mutex;
 use prost::Message as _;
 use raft_proto::log;
 
+pub use crate::runtime::core_runtime::CoreRuntime;
 pub use cause::CoreErrorCause;
 use membership::{decode_membership, encode_membership};
 
 /// openraft's runtime: tokio, with randomness that flows from the member's seed.
 ///
 /// Tasks that openraft spawns must be created in a scope of it: see `DeterministicRng::scope`.
-pub type Runtime = DeterministicRng<TokioRuntime>;
+pub type Runtime = DeterministicRng<CoreRuntime>;
 
 /// The openraft type configuration for Engram.
 #[derive(Debug, Clone, Copy, Default, Eq, PartialEq, Ord, PartialOrd)]

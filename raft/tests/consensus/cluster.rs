@@ -81,6 +81,7 @@ impl TestCluster {
                 retention: Retention::default(),
                 // Use small segments, because an in-memory file allocates its full length.
                 log_limits: LogLimits { segment_bytes: 256 << 10, ..LogLimits::default() },
+                pipeline: engram_raft::PipelineLimits::DEFAULT,
                 bootstrap_timeout: Duration::from_secs(1),
                 seed: 0,
             },

@@ -16,7 +16,7 @@ impl Member {
             return;
         }
         let member = Arc::clone(self);
-        tokio::spawn(async move {
+        raft::tasks::spawn(async move {
             let (mut ticks, mut stopped) = (every(WARNING_INTERVAL), member.stopped());
             while tick(&mut ticks, &mut stopped).await {
                 member.certificate_expiries().iter().for_each(|(_, expiry)| expiry.log_if_near());

@@ -76,7 +76,7 @@ impl Member {
         name: &'static str,
         measure: impl Fn() -> io::Result<VolumeSpace> + Send + Sync + 'static,
     ) {
-        tokio::spawn(monitor(Arc::clone(self), name, Arc::new(measure)));
+        raft::tasks::spawn(monitor(Arc::clone(self), name, Arc::new(measure)));
     }
 
     /// Returns a description of the fault if this member lags because its disk is full.

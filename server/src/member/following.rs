@@ -39,7 +39,7 @@ impl Member {
             self.follower.set_dialer(dialer);
         }
         let (member, mut stopped) = (Arc::clone(self), self.stopped());
-        tokio::spawn(async move {
+        raft::tasks::spawn(async move {
             let ended = async {
                 drop(stopped.wait_for(|stopped| *stopped).await);
                 // The forwarded writes in flight wait for their revisions to be copied.

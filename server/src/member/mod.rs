@@ -69,6 +69,7 @@ pub struct Ids {
 
 /// A running cluster member.
 pub struct Member {
+    pub(crate) tuning: tuning::Tuning,
     config: ServerConfig,
     ids: Ids,
     consensus: Consensus,

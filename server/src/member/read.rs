@@ -124,6 +124,7 @@ impl Member {
         E: From<StorageError> + Send + 'static,
     {
         if self.single_threaded {
+            raft::tasks::ThreadStep::Blocking.wait_for_turn().await;
             return read(&self.reader);
         }
         let reader = self.reader.clone();

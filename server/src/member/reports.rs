@@ -70,7 +70,7 @@ impl Member {
 
     pub(super) async fn report(self: Arc<Self>, inquiry: Inquiry) -> Option<Report> {
         let runtime = self.reporting.runtime.clone();
-        let building = runtime.spawn(async move {
+        let building = runtime.spawn(raft::tasks::adopt(async move {
             let repair = match &inquiry.repair {
                 Some(request) if self.leadership().is_leader => {
                     Some(grant::respond(&self, request).await)
@@ -94,7 +94,7 @@ impl Member {
                 },
                 repair,
             }
-        });
+        }));
         building.await.ok()
     }
 

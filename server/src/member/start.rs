@@ -113,6 +113,7 @@ impl Member {
             spans,
             numbers: SeededNumbers::new(parts.seed),
             clock: parts.clock,
+            tuning: parts.tuning,
             stop: channel::Sender::new(false),
             serves_grpc: channel::Sender::new(true),
             leaderless: channel::Sender::new(false),
@@ -152,7 +153,9 @@ impl Member {
                         return Err(EtcdError::Stopped.into());
                     }
                     Err(error) => {
-                        tracing::debug!(%error, "this member's attributes are not published yet")
+                        tracing::debug!(%error, "this member's attributes are not published yet");
+                        // A sole voter with a full queue fails without waiting for anything.
+                        tokio::time::sleep(self.config.heartbeat_interval).await;
                     }
                 }
             }
@@ -165,19 +168,19 @@ impl Member {
 
 fn start_tasks(member: &Arc<Member>) {
     member.consensus.pace_compactions_below(member.config.quota_backend_bytes / 2);
-    tokio::spawn(run_expiry(Arc::clone(member)));
-    tokio::spawn(crate::member::tasks::count_leader_changes(Arc::clone(member)));
-    tokio::spawn(crate::member::tasks::monitor_leader_loss(Arc::clone(member)));
-    tokio::spawn(crate::member::tasks::run_auto_compaction(Arc::clone(member)));
-    tokio::spawn(crate::member::tasks::raise_corruption_alarms(Arc::clone(member)));
-    tokio::spawn(crate::member::tasks::time_compactions(Arc::clone(member)));
-    tokio::spawn(crate::member::health::monitor_storage(Arc::clone(member)));
-    tokio::spawn(crate::member::publish::scan_history(Arc::clone(member)));
-    tokio::spawn(crate::member::publish::read_previous_values(Arc::clone(member)));
-    tokio::spawn(crate::member::history::run(Arc::clone(member)));
-    tokio::spawn(crate::member::upkeep::run(Arc::clone(member)));
+    raft::tasks::spawn(run_expiry(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::tasks::count_leader_changes(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::tasks::monitor_leader_loss(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::tasks::run_auto_compaction(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::tasks::raise_corruption_alarms(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::tasks::time_compactions(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::health::monitor_storage(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::publish::scan_history(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::publish::read_previous_values(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::history::run(Arc::clone(member)));
+    raft::tasks::spawn(crate::member::upkeep::run(Arc::clone(member)));
     if let Some(pause) = member.config.upkeep.verify_interval {
-        tokio::spawn(member.consensus.clone().verify_files(pause));
+        raft::tasks::spawn(member.consensus.clone().verify_files(pause));
     }
 }
 
@@ -211,6 +214,7 @@ fn raft_config(config: &ServerConfig, tuning: &Tuning, seed: u64) -> raft::Membe
         },
         retention: raft::Retention { keep_entries: config.snapshot_count, ..tuning.retention },
         log_limits: tuning.log_limits,
+        pipeline: tuning.pipeline,
         bootstrap_timeout: config.election_timeout,
         seed,
     }

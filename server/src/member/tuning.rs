@@ -6,7 +6,10 @@
 use std::time::Duration;
 
 use crate::config::ServerConfig;
-use crate::limits::{LEASE_CHECKPOINT_INTERVAL, REQUEST_OVERHEAD_BYTES};
+use crate::limits::{
+    LEASE_CHECKPOINT_INTERVAL, LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_RENEWAL_BATCH_MAX,
+    REQUEST_OVERHEAD_BYTES,
+};
 
 /// The minimum size that a queued watch response counts against its stream's buffer. This bounds
 /// the time needed to drain the buffer.
@@ -20,10 +23,16 @@ pub struct Tuning {
     pub retention: raft::Retention,
     /// The size limits of the Raft log files.
     pub log_limits: raft::log::LogLimits,
+    /// The sizes of the batches and windows of consensus.
+    pub pipeline: raft::PipelineLimits,
     /// The limits of the watch hub.
     pub watch_limits: watch::Limits,
     /// The interval between checkpoints of a long lease's remaining TTL.
     pub lease_checkpoint_interval: Duration,
+    /// The maximum number of lease checkpoints in one command.
+    pub lease_checkpoints_per_command_max: usize,
+    /// The maximum number of renewals that are taken from a stream at once.
+    pub lease_renewal_batch_max: usize,
 }
 
 impl Tuning {
@@ -49,6 +58,7 @@ impl Default for Tuning {
         Self {
             retention: raft::Retention::default(),
             log_limits: raft::log::LogLimits::default(),
+            pipeline: raft::PipelineLimits::DEFAULT,
             watch_limits: watch::Limits {
                 watchers_per_stream_max: usize::MAX,
                 queue_bytes_max: usize::MAX,
@@ -58,6 +68,8 @@ impl Default for Tuning {
                 ..watch::Limits::default()
             },
             lease_checkpoint_interval: LEASE_CHECKPOINT_INTERVAL,
+            lease_checkpoints_per_command_max: LEASE_CHECKPOINTS_PER_COMMAND_MAX,
+            lease_renewal_batch_max: LEASE_RENEWAL_BATCH_MAX,
         }
     }
 }

@@ -76,6 +76,21 @@ pub(crate) const BANS: &[Ban] = &[
         reason: "randomness comes from the Rng seam, which is seeded",
     },
     Ban {
+        rule: Rule::Randomness,
+        crates: &["raft", "server"],
+        paths: &["tokio::spawn", "tokio::task::spawn"],
+        // All but the first of these files need sockets, so the simulation does not run them.
+        seams: &[
+            "raft/src/runtime/tasks.rs",
+            "server/src/api/http/remote_console.rs",
+            "server/src/api/listeners/accept.rs",
+            "server/src/api/listeners/http2/mod.rs",
+            "server/src/spans/mod.rs",
+        ],
+        allowed_in_tests: true,
+        reason: "tasks are spawned through raft::tasks, so that a seed can decide their order",
+    },
+    Ban {
         rule: Rule::Environment,
         crates: &[
             "proto/messages",

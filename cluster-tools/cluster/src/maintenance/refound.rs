@@ -160,6 +160,7 @@ async fn start_alone(files: &Path, member: InitialMember) -> Result<(Consensus, 
         timing: raft::Timing::default(),
         retention: raft::Retention::default(),
         log_limits: raft::log::LogLimits::default(),
+        pipeline: raft::PipelineLimits::DEFAULT,
         bootstrap_timeout: Duration::ZERO,
         seed: rand::random(),
     };

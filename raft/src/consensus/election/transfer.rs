@@ -26,6 +26,7 @@ use crate::errors::TransferError;
 use crate::leadership::was_heard;
 use crate::limits;
 use crate::peer::{Lane, convert};
+use crate::runtime::tasks;
 use crate::types::{CoreMetrics, RaftLogId, TypeConfig};
 
 /// The state of the leadership transfers that this member initiates.
@@ -122,10 +123,10 @@ pub(crate) async fn step_down_for(
         let ready = timeout(catch_up_max, first_ready(core, term, &candidates)).await;
         let target = ready.map_err(|_| TransferError::Unhealthy)??;
         let (owned, only_transfer) = (Arc::clone(core), Arc::clone(&only_transfer));
-        let requested = core.runtime.spawn(async move {
+        let requested = core.runtime.spawn(tasks::adopt(async move {
             let _held = only_transfer;
             request_campaign(&owned, term, target).await
-        });
+        }));
         match requested.await.unwrap_or(Err(TransferError::Stopped)) {
             Err(TransferError::Unhealthy) => candidates.retain(|other| *other != target),
             result => return result.map(|()| target),

@@ -77,6 +77,7 @@ pub(crate) async fn start(
         timing: Timing::default(),
         retention: disk.retention,
         log_limits: disk.log_limits,
+        pipeline: raft::PipelineLimits::DEFAULT,
         bootstrap_timeout: Duration::from_millis(100),
         seed: number as u64 + 1,
     };

@@ -240,7 +240,7 @@ impl Admin for AdminService {
         let (member, caller) = (Arc::clone(&self.member), Caller::from_request(&request));
         let request = request.into_inner();
         // A switch must go on if its client disconnects.
-        let command = tokio::spawn(async move {
+        let command = raft::tasks::spawn(async move {
             let entry = member.audit.begin(&caller, || actions::follow(request));
             let run = async {
                 if request != pb::FollowRequest::default() || !member.follower.awaits_users() {

@@ -25,7 +25,7 @@ impl AuthService {
         let (member, caller) = (Arc::clone(&self.0), caller.clone());
         // A separate task ensures that the change is logged even if the client disconnects
         // meanwhile.
-        let proposal = tokio::spawn(async move {
+        let proposal = raft::tasks::spawn(async move {
             let change = AuthChange::from_request(&command);
             let result = member.propose(&caller, command).await.map(drop);
             change.log(&caller, result.as_ref().err());

@@ -21,7 +21,6 @@ use tonic::{Request, Response, Status, Streaming};
 use super::kv::mismatched_response;
 use super::status::status;
 use super::stream_end::StreamEnd;
-use crate::limits::LEASE_RENEWAL_BATCH_MAX;
 use crate::member::Member;
 use crate::member::auth::Caller;
 use crate::member::error::ServeError;
@@ -147,7 +146,7 @@ fn batch_requests(
     requests: Streaming<LeaseKeepAliveRequest>,
 ) -> impl Stream<Item = Vec<Result<LeaseKeepAliveRequest, Status>>> {
     requests
-        .ready_chunks(LEASE_RENEWAL_BATCH_MAX)
+        .ready_chunks(member.tuning.lease_renewal_batch_max)
         .flat_map(move |arrived| futures::stream::iter(arrived).chunks(renewal_batch_max(&member)))
 }
 
@@ -176,7 +175,7 @@ impl RenewedBatch {
 async fn run_on_own_task(
     renewal: impl Future<Output = RenewedBatch> + Send + 'static,
 ) -> RenewedBatch {
-    let ended = JoinSet::from_iter([renewal]).join_next().await;
+    let ended = JoinSet::from_iter([raft::tasks::adopt(renewal)]).join_next().await;
     let stopped = || RenewedBatch { error: Some(status(EtcdError::Stopped)), ..Default::default() };
     ended.and_then(Result::ok).unwrap_or_else(stopped)
 }

@@ -107,7 +107,7 @@ impl PagedRange {
         // A stream that its client does not read is not polled, so only a task can release the pin
         // in time. The task ends when the stream is dropped.
         let (sender, mut chunks) = mpsc::channel(1);
-        let task = tokio::spawn(range.run(sender));
+        let task = raft::tasks::spawn(range.run(sender));
         let failure = futures::stream::once(task).filter_map(|ended| {
             let error = ended.err().map(|_| Status::internal("a read did not complete"));
             std::future::ready(error.map(Err))

@@ -37,7 +37,7 @@ pub(crate) async fn stream(
     let (sender, chunks) = mpsc::channel(SNAPSHOT_CHUNKS_QUEUED_MAX);
     let (client, receiver) = mpsc::channel(SNAPSHOT_CHUNKS_QUEUED_MAX);
     let idle_max = Duration::from_secs(member.config().limits.snapshot_idle_seconds as u64);
-    tokio::spawn(forward(chunks, client, idle_max));
+    raft::tasks::spawn(forward(chunks, client, idle_max));
     let member = Arc::clone(member);
     tokio::task::spawn_blocking(move || {
         let sent = member.reader().with_export(|export| send(&member, export, &sender));

@@ -96,7 +96,7 @@ async fn enqueue(
 async fn run_to_end<T: Send + 'static>(
     work: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> Result<T, Status> {
-    tokio::spawn(work).await.map_err(|error| Status::internal(error.to_string()))?
+    raft::tasks::spawn(work).await.map_err(|error| Status::internal(error.to_string()))?
 }
 
 /// Changes the code of an error to UNKNOWN. Compat: etcd's lock and election services lose the code
@@ -159,7 +159,7 @@ impl Drop for QueueGuard {
         let client = self.client.clone();
         let prefix = std::mem::take(&mut self.prefix);
         let taken = self.taken.clone();
-        tokio::spawn(async move { abandon(&client, &prefix, &taken).await });
+        raft::tasks::spawn(async move { abandon(&client, &prefix, &taken).await });
     }
 }
 

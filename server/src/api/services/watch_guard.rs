@@ -70,11 +70,11 @@ pub(crate) fn check_on_auth_changes(
 ) -> JoinSet<()> {
     let mut changes = member.auth_changes();
     let reader = member.reader().clone();
-    JoinSet::from_iter([async move {
+    JoinSet::from_iter([raft::tasks::adopt(async move {
         while changes.changed().await.is_ok() {
             check(&reader);
         }
-    }])
+    })])
 }
 
 /// Returns the call to authorize for a watch request. Compat: the range is checked as requested,

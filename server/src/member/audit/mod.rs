@@ -40,7 +40,7 @@ impl Member {
     pub fn start_audit_log(self: &Arc<Self>, file: Box<dyn Write + Send>) {
         self.audit.file.get_or_init(|| Arc::new(file.into()));
         let member = Arc::clone(self);
-        tokio::spawn(async move {
+        raft::tasks::spawn(async move {
             let (mut ticks, mut stopped) = (every(WRITE_INTERVAL), member.stopped());
             while tick(&mut ticks, &mut stopped).await {
                 member.audit.flush().await;
