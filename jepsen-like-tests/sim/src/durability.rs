@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use parking_lot::Mutex;
-use raft::log::{MemoryLogFiles, RecordKind, SyncTime, inspect_files, voted_term};
+use raft::log::{LogReport, MemoryLogFiles, RecordKind, SyncTime, inspect_files, voted_term};
 use raft_proto::peer::RepairContacts;
 use store::LogId;
 use store::engine::MemoryEngines;
@@ -42,6 +42,14 @@ impl DurableDisk {
         self.engines.wipe();
         self.is_damaged.store(false, Ordering::Relaxed);
         self.has_diverged.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns the log directory for a new process. The late tasks of an earlier process, which may
+    /// have failed to start, keep a copy of their own.
+    pub(crate) fn take_over_log(&self) -> MemoryLogFiles {
+        let mut files = self.files.lock();
+        *files = files.fork(|| true);
+        files.clone()
     }
 
     /// Sets the normal and the current duration of a sync.
@@ -80,11 +88,11 @@ impl Disks {
             let was_held =
                 disk.former_logs.lock().iter().any(|it| holds(it, log_id).unwrap_or(false));
             holders += usize::from(held || was_held);
+            if holders > voters.saturating_sub(1) / 2 {
+                return Ok(());
+            }
         }
-        if holders <= voters.saturating_sub(1) / 2 {
-            bail!("entry {log_id} was applied but is durable on {holders} members");
-        }
-        Ok(())
+        bail!("entry {log_id} was applied but is durable on {holders} members")
     }
 
     /// Checks that the member's vote in `term` would survive if the member lost power now.
@@ -102,6 +110,13 @@ impl Disks {
 fn holds(files: &MemoryLogFiles, log_id: LogId) -> Result<bool> {
     // Log files number their entries from 0, while `LogId` starts at 1.
     let index = log_id.index - 1;
+    let (report, terms) = read_entry_terms(files)?;
+    let purged = report.purged.is_some_and(|purged| purged.index >= index);
+    Ok(purged || terms.get(&index) == Some(&log_id.term))
+}
+
+/// Recovers a log, and returns its summary and the term of each entry by its index.
+pub(crate) fn read_entry_terms(files: &MemoryLogFiles) -> Result<(LogReport, BTreeMap<u64, u64>)> {
     let mut terms = BTreeMap::new();
     let report = inspect_files(files, |record| {
         if record.kind == RecordKind::Entry
@@ -111,7 +126,7 @@ fn holds(files: &MemoryLogFiles, log_id: LogId) -> Result<bool> {
         }
     });
     let report = report?;
-    let purged = report.purged.is_some_and(|purged| purged.index >= index);
-    let kept = report.entries.contains(&index) && terms.get(&index) == Some(&log_id.term);
-    Ok(purged || kept)
+    let _truncated = terms.split_off(&report.entries.end);
+    let terms = terms.split_off(&report.entries.start);
+    Ok((report, terms))
 }

@@ -31,6 +31,7 @@ use crate::durability::Disks;
 use crate::lease_book;
 use crate::prohibitions::Prohibitions;
 use crate::random::Dice;
+use crate::schedule::Schedule;
 use crate::world::SimWorld;
 
 /// The share of entries, per thousand, that are checked for durability on a quorum of disks.
@@ -43,6 +44,7 @@ pub(crate) struct Observer {
     disks: Arc<Disks>,
     /// The identity of the observed process: the member's slot index and its start count.
     pub(crate) process: ProcessName,
+    pub(crate) schedule: Arc<Schedule>,
     died: channel::Sender<bool>,
     reader: OnceLock<Reader>,
     /// A weak reference, because the member's apply path holds this observer.
@@ -91,6 +93,7 @@ impl Observer {
             world: Arc::clone(world),
             disks: Arc::clone(disks),
             process,
+            schedule: Schedule::new(world, disks, process.member, process.start),
             died: channel::Sender::new(false),
             reader: OnceLock::new(),
             member: OnceLock::new(),
@@ -108,6 +111,7 @@ impl Observer {
         self.member.get_or_init(|| Arc::downgrade(member));
         assert!(self.reader.set(reader.clone()).is_ok(), "a process is opened once");
         self.published.store(reader.revision().0, Ordering::Relaxed);
+        self.schedule.power_cuts.start(reader.applied_index());
         self.check_state();
         self.check_leases();
     }
@@ -120,6 +124,7 @@ impl Observer {
     /// Marks the process as dead.
     pub(crate) fn die(&self) {
         self.died.send_replace(true);
+        self.schedule.end();
     }
 
     pub(crate) fn is_dead(&self) -> bool {
@@ -189,6 +194,7 @@ impl Observer {
         }
         let noted = self.world.ledger.lock().applied(log_id, digest);
         if before != Some(log_id.index) {
+            self.world.ledger.lock().record_alarms(log_id.index, reader.alarms());
             self.world.note(format_args!(
                 "{} applied {log_id} digest {digest} revision {current} compacted {compacted}",
                 self.process

@@ -1,0 +1,13 @@
+//! Tests of runs in which the seed schedules the members' tasks.
+
+use engram_sim::{Feature, RareState, Settings, first_difference, run};
+
+#[test]
+fn run_with_shuffled_starved_and_paused_tasks_passes_and_repeats() {
+    use Feature::{Pauses, Shuffling, SmallLimits, Starvation, Steps};
+    let settings = Settings::only(1000, &[Shuffling, Starvation, Pauses, Steps, SmallLimits]);
+    let outcome = run(&settings);
+    assert_eq!(outcome.findings, Vec::<String>::new(), "{}", outcome.plan);
+    assert!(outcome.reached.contains_key(&RareState::RecordQueuedDuringMark));
+    assert_eq!(first_difference(&outcome, &run(&settings)), None);
+}
