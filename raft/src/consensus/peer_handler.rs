@@ -21,12 +21,12 @@ use tokio::time::Instant;
 
 use super::Core;
 use super::election::raft_clock::wins_tie;
-use super::membership::removal::is_former_member;
 use super::superseded::stop_if_superseded;
 use crate::apply::machine::SnapshotData;
 use crate::apply::waiters::{Receipt, WaitGuard};
 use crate::errors::{PeerError, ProposeError, ReadIndexError};
 use crate::identity::epoch;
+use crate::identity::proofs::is_former_member;
 use crate::limits::BATCH_COMMANDS_MAX;
 use crate::network::acknowledgements::rollback_message;
 use crate::peer::{PeerFuture, PeerHandler, PeerResponseStream, convert};
@@ -53,7 +53,7 @@ impl Handler {
         let identity = &self.core.identity;
         let from = header.map(|header| MemberId(header.from_member_id));
         // A former member may have another log. Release 0.3.0 forced a cluster without a new epoch.
-        if let Some(from) = from.filter(|from| is_former_member(&self.core, *from)) {
+        if let Some(from) = from.filter(|from| is_former_member(&*self.core, *from)) {
             return Err(PeerError::Identity(format!("member {from} was removed from the cluster")));
         }
         if from.is_none_or(|from| identity.known_mark(from).is_some()) {

@@ -10,11 +10,11 @@
 const TERMS_PER_EPOCH: u64 = 1_000_000_000;
 
 /// Returns the first term of the epoch that follows the epoch of `term`.
-pub(crate) fn start_next(term: u64) -> u64 {
+pub fn start_next(term: u64) -> u64 {
     (term / TERMS_PER_EPOCH + 1) * TERMS_PER_EPOCH
 }
 
 /// Returns whether `term` belongs to an earlier epoch than `other`.
-pub(crate) fn is_earlier(term: u64, other: u64) -> bool {
+pub fn is_earlier(term: u64, other: u64) -> bool {
     term / TERMS_PER_EPOCH < other / TERMS_PER_EPOCH
 }

@@ -36,14 +36,15 @@ const KNOWN_PEERS_VERSION: u8 = 1;
 const KNOWN_PEER_BYTES: usize = 24;
 
 /// The data directories under which peers were seen, kept in a file.
-pub(crate) struct KnownPeers {
-    pub(crate) marks: BTreeMap<u64, DataMark>,
+pub struct KnownPeers {
+    /// The mark of each peer, by member ID.
+    pub marks: BTreeMap<u64, DataMark>,
     files: Arc<dyn LogFiles>,
 }
 
 impl KnownPeers {
     /// Loads the known-peers file. A missing file means that no peer has been seen yet.
-    pub(crate) fn load(files: &Arc<dyn LogFiles>) -> Result<Self, StartError> {
+    pub fn load(files: &Arc<dyn LogFiles>) -> Result<Self, StartError> {
         let marks = match files.read_file(KNOWN_PEERS_FILE)? {
             None => BTreeMap::new(),
             Some(bytes) => decode_marks(&bytes).ok_or_else(|| {
@@ -111,7 +112,7 @@ pub(crate) enum Recognition {
 }
 
 /// This member's identity, and the known data directory marks of its peers.
-pub(crate) struct LocalIdentity {
+pub struct LocalIdentity {
     identity: Identity,
     recorded: OnceLock<RecordedMarks>,
     known: Mutex<BTreeMap<u64, DataMark>>,
@@ -121,7 +122,8 @@ pub(crate) struct LocalIdentity {
 }
 
 impl LocalIdentity {
-    pub(crate) fn new(identity: Identity, known: KnownPeers) -> Self {
+    /// Creates an identity that knows no marks from the membership yet.
+    pub fn new(identity: Identity, known: KnownPeers) -> Self {
         Self {
             identity,
             recorded: OnceLock::new(),
@@ -131,7 +133,7 @@ impl LocalIdentity {
     }
 
     /// Sets the source of the membership's marks. Later calls change nothing.
-    pub(crate) fn set_recorded_marks(&self, recorded: RecordedMarks) {
+    pub fn set_recorded_marks(&self, recorded: RecordedMarks) {
         drop(self.recorded.set(recorded));
     }
 
@@ -167,7 +169,7 @@ impl LocalIdentity {
     }
 
     /// Returns the mark of the only data directory that may act as `member`, if it is known.
-    pub(crate) fn known_mark(&self, member: MemberId) -> Option<DataMark> {
+    pub fn known_mark(&self, member: MemberId) -> Option<DataMark> {
         if member == self.identity.member_id {
             return Some(self.identity.data_mark);
         }
@@ -201,7 +203,7 @@ impl LocalIdentity {
     /// Builds the header of a call to `member`. The header includes the target's data directory
     /// mark, if known, because a wiped member must not participate under its old ID, either as
     /// caller or as callee.
-    pub(crate) fn header_to(&self, member: MemberId) -> PeerHeader {
+    pub fn header_to(&self, member: MemberId) -> PeerHeader {
         let to = self.known_mark(member);
         PeerHeader {
             cluster_id: self.identity.cluster_id.0,
@@ -217,11 +219,7 @@ impl LocalIdentity {
     ///
     /// *Errors*: the peer is not `expected`, it runs a cluster of its own, or one of the two knows
     /// the other with a different data directory.
-    pub(crate) fn learn(
-        &self,
-        expected: MemberId,
-        response: &HelloResponse,
-    ) -> Result<(), PeerError> {
+    pub fn learn(&self, expected: MemberId, response: &HelloResponse) -> Result<(), PeerError> {
         if response.cluster_id != self.identity.cluster_id.0 {
             let text = format!(
                 "a member of cluster {:x} responded as a member of cluster {}",
@@ -250,7 +248,7 @@ impl LocalIdentity {
     /// waits for the disk.
     ///
     /// *Errors*: [`PeerError::Identity`]: the call must not be handled.
-    pub(crate) fn check(&self, header: Option<&PeerHeader>) -> Result<MemberId, PeerError> {
+    pub fn check(&self, header: Option<&PeerHeader>) -> Result<MemberId, PeerError> {
         let header = header.ok_or_else(|| PeerError::Identity("no header".to_owned()))?;
         if header.cluster_id != self.identity.cluster_id.0 {
             let text = format!(

@@ -8,6 +8,7 @@
 
 pub(crate) mod epoch;
 pub(crate) mod local;
+pub(crate) mod proofs;
 
 use sha1::{Digest as _, Sha1};
 use store::MemberId;

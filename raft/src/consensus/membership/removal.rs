@@ -12,13 +12,14 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver as _;
-use raft_proto::peer::{HelloRequest, HelloResponse, PeerHeader, PeerMember};
-use store::MemberId;
+use raft_proto::peer::{HelloRequest, HelloResponse, PeerHeader};
+use store::{MemberId, Revision};
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
 use crate::consensus::{Consensus, Core};
-use crate::identity::local::Recognition;
+use crate::identity::local::LocalIdentity;
+use crate::identity::proofs::{LocalState, is_own_cluster, proves_removal};
 use crate::limits::KNOWN_PEERS_MAX;
 use crate::peer::{Lane, PeerAddress};
 
@@ -58,6 +59,28 @@ impl Consensus {
         if known.wait_for(|removed| *removed).await.is_err() {
             std::future::pending::<()>().await;
         }
+    }
+}
+
+impl LocalState for Core {
+    fn identity(&self) -> &LocalIdentity {
+        &self.identity
+    }
+
+    fn member_ids(&self) -> Vec<u64> {
+        self.metrics.borrow_watched().membership_config.nodes().map(|(id, _)| *id).collect()
+    }
+
+    fn has_removed(&self, member: MemberId) -> bool {
+        self.reader.is_removed(member)
+    }
+
+    fn has_entries(&self) -> bool {
+        self.log.last_log_id().index > 0 || self.reader.applied_index() > 0
+    }
+
+    fn revision(&self) -> Revision {
+        self.reader.revision()
     }
 }
 
@@ -125,48 +148,10 @@ async fn is_removed(core: &Core) -> bool {
     false
 }
 
-/// Returns whether a response comes from this member's cluster, as far as it knows.
-///
-/// `--force-new-cluster` leaves two clusters with one ID. If each has removed the members of the
-/// other, each can report such a removal, also through members that it has added since. Only a
-/// member that both lists name shows that the responder continues this member's cluster.
-fn is_own_cluster(core: &Core, response: &HelloResponse) -> bool {
-    let stored = Arc::clone(&core.metrics.borrow_watched().membership_config);
-    let is_shared = |member: &PeerMember| stored.get_node(&member.member_id).is_some();
-    let has_shared_member = response.members.iter().any(is_shared);
-    // A member that is still catching up has a list from before its own addition.
-    let is_listed = stored.get_node(&core.identity.member_id().0).is_some();
-    (has_shared_member || !is_listed) && core.identity.recognize(response) != Recognition::Foreign
-}
-
 /// Records this member's removal if a response to another call proves it.
 pub(crate) fn check_response(core: &Core, response: &HelloResponse) {
     if proves_removal(core, response) {
         core.removal.known.send_replace(true);
-    }
-}
-
-/// Returns whether this member has applied the removal of `member`.
-pub(crate) fn is_former_member(core: &Core, member: MemberId) -> bool {
-    core.reader.is_removed(member)
-        && core.metrics.borrow_watched().membership_config.get_node(&member.0).is_none()
-}
-
-fn proves_removal(core: &Core, response: &HelloResponse) -> bool {
-    let own = core.identity.member_id().0;
-    let is_missing = response.members.iter().all(|member| member.member_id != own);
-    if !(response.leads && response.members_committed && is_missing) {
-        return false;
-    }
-    // A founder that was wiped or rolled back also leads a cluster with this ID and without this
-    // member, so the member list is not enough.
-    match (core.identity.recognize(response), response.asker_was_removed) {
-        _ if !is_own_cluster(core, response) => false,
-        (_, Some(true)) => true,
-        // Compat: release 0.3.0 does not name removed members.
-        (Recognition::Known, None) => true,
-        // The entry that added this member may have been overwritten. It has nothing to lose.
-        _ => core.log.last_log_id().index == 0 && core.reader.applied_index() == 0,
     }
 }
 
