@@ -1,14 +1,15 @@
 //! The work with which a cluster looks after itself: repairs, spares and the placement of the
 //! leader (docs/adr/0028-repair-through-the-log.md).
 //!
-//! A damaged member asks with `request`. The leader decides in `grant`, records the repair in the
-//! log, and carries it out in `replace`. `placement` moves the leadership.
+//! A damaged member asks with `request`. The leader decides with `repair_plan`, records the repair
+//! in `grant`, and carries it out in `replace`. `placement` moves the leadership.
 //!
 //! Invariant: a new leader needs only the replicated state to continue. Must not know: files.
 
 mod agreement;
 pub(crate) mod grant;
 mod placement;
+pub(crate) mod repair_plan;
 mod replace;
 pub(crate) mod request;
 

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::agreement::{Agreement, health_of};
 use super::record;
+use super::repair_plan::{RejoinStep, has_lost_participant, plan_rejoin};
 use crate::member::Member;
 use crate::member::error::ServeError;
 use crate::member::membership::voter_ids;
@@ -60,8 +61,7 @@ impl Replacements {
         self.running.take_if(|(sequence, _)| *sequence != repair.sequence);
         let (_, since) = self.running.get_or_insert((repair.sequence, Instant::now()));
         let limit = leader.config.election_timeout * REPAIR_ELECTIONS_MAX;
-        let is_removed = |id: &u64| leader.reader.is_removed(MemberId(*id));
-        if repair.witnesses.iter().chain([&repair.new_id]).any(is_removed) {
+        if has_lost_participant(&repair, |id| leader.reader.is_removed(id)) {
             cancel(leader, repair, "an operator has changed the members").await
         } else if since.elapsed() > limit {
             let reason = format!("it did not finish within {limit:?}");
@@ -106,17 +106,16 @@ async fn rejoin(leader: &Member, repair: Repair) -> Result<(), ServeError> {
     }
     clear_alarms(leader, repair.old_id).await?;
     let (id, peer_urls) = (MemberId(repair.new_id), repair.peer_urls.clone());
-    let is_taken = leader.consensus.members().iter().any(|it| it.peer_urls == peer_urls);
     // A member publishes its name once it has the data.
     let has_data = leader.reader.members().iter().any(|it| it.member_id == id.0);
-    match find(leader, id.0) {
-        None if is_taken => cancel(leader, repair, "an operator has replaced the member").await,
-        None if repair.is_learner => {
+    match plan_rejoin(&repair, &leader.consensus.members(), has_data) {
+        RejoinStep::Cancel => cancel(leader, repair, "an operator has replaced the member").await,
+        RejoinStep::Add if repair.is_learner => {
             change(leader, MemberChange::AddLearner { id, peer_urls }).await
         }
-        None => change(leader, MemberChange::AddVoter { id, peer_urls }).await,
-        Some(new) if has_data && !new.is_pending => record(leader, repair, State::Done).await,
-        Some(_) => Ok(()),
+        RejoinStep::Add => change(leader, MemberChange::AddVoter { id, peer_urls }).await,
+        RejoinStep::Finish => record(leader, repair, State::Done).await,
+        RejoinStep::Wait => Ok(()),
     }
 }
 
