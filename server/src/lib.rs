@@ -51,3 +51,14 @@ pub use member::upkeep::request::{RepairDisk, RepairProgress, SelfRepair};
 pub use member::{Ids, Member, MemberParts, PublisherWrapper};
 pub use reserve::{Reserve, VolumeSpace};
 pub use tls::PeerCertificate;
+
+/// The decisions on leases and repairs, for the models that check them (docs/testing/models.md).
+pub mod decisions {
+    pub use crate::member::lease::deadlines::{Deadlines, KnownLease, Renewal};
+    pub use crate::member::lease::succession::{
+        Fence, may_rely_on_leader_lease, new_term_extension,
+    };
+    pub use crate::member::upkeep::repair_plan::{
+        RejoinStep, RepairPlan, RepairView, has_lost_participant, plan_rejoin,
+    };
+}

@@ -8,6 +8,7 @@
 //! Must not know: the log, sockets, which lease has which keys.
 
 use std::collections::{BTreeSet, HashMap};
+use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use store::LeaseId;
@@ -17,18 +18,18 @@ use crate::limits::LEASE_REVOKE_RETRY;
 
 /// A lease as stored when a leader's term starts.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct KnownLease {
+pub struct KnownLease {
     /// The lease ID.
-    pub(crate) id: LeaseId,
+    pub id: LeaseId,
     /// The TTL that the lease was granted with, in seconds.
-    pub(crate) granted_ttl_s: i64,
+    pub granted_ttl_s: i64,
     /// The checkpointed remaining time in seconds; 0 when there is none.
-    pub(crate) remaining_ttl_s: i64,
+    pub remaining_ttl_s: i64,
 }
 
 /// The result of trying to renew a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Renewal {
+pub enum Renewal {
     /// This member is not the leader.
     NotLeading,
     /// There is no deadline for this lease (yet).
@@ -40,12 +41,17 @@ pub(crate) enum Renewal {
     Checkpointing,
     /// The deadline was extended, but the log may hold an earlier checkpoint. The renewal must
     /// clear it before it is acknowledged, or a new leader would expire the lease early.
-    Checkpointed { term: u64, round: u64 },
+    Checkpointed {
+        /// The term in which the checkpoint must be cleared.
+        term: u64,
+        /// The round that issued the checkpoint.
+        round: u64,
+    },
     /// The deadline was extended, and the renewal may be acknowledged.
     Renewed,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Deadline {
     at: Moment,
     ttl: Duration,
@@ -67,8 +73,8 @@ impl Deadline {
 }
 
 /// The deadlines of all leases, kept by the leader.
-#[derive(Debug)]
-pub(crate) struct Deadlines {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Deadlines {
     checkpoint_interval: Duration,
     term: Option<u64>,
     by_id: HashMap<LeaseId, Deadline>,
@@ -79,6 +85,14 @@ pub(crate) struct Deadlines {
     round: u64,
 }
 
+impl Hash for Deadlines {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let Self { checkpoint_interval, term, by_id, scans, checkpoints, round } = self;
+        (checkpoint_interval, term, scans, checkpoints, round).hash(hasher);
+        scans.iter().for_each(|(_, id)| by_id.get(id).hash(hasher));
+    }
+}
+
 fn seconds(seconds: i64) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
@@ -86,7 +100,7 @@ fn seconds(seconds: i64) -> Duration {
 impl Deadlines {
     /// Creates an empty set of deadlines. Leases that are not renewed are checkpointed every
     /// `checkpoint_interval`, and short leases more often.
-    pub(crate) fn new(checkpoint_interval: Duration) -> Self {
+    pub fn new(checkpoint_interval: Duration) -> Self {
         Deadlines {
             checkpoint_interval,
             term: None,
@@ -98,13 +112,13 @@ impl Deadlines {
     }
 
     /// Returns the term in which this member is the leader and tracks deadlines, if any.
-    pub(crate) fn term(&self) -> Option<u64> {
+    pub fn term(&self) -> Option<u64> {
         self.term
     }
 
     /// Starts a term as leader. Every lease gets its checkpointed remaining TTL (or its full TTL)
     /// plus `extend`, because its holder could not reach a leader for that long.
-    pub(crate) fn start_term(
+    pub fn start_term(
         &mut self,
         term: u64,
         leases: impl Iterator<Item = KnownLease>,
@@ -128,12 +142,12 @@ impl Deadlines {
     }
 
     /// Drops all deadlines: the next leader tracks them from now on.
-    pub(crate) fn end_term(&mut self) {
+    pub fn end_term(&mut self) {
         *self = Deadlines { round: self.round, ..Deadlines::new(self.checkpoint_interval) };
     }
 
     /// Sets the deadline of a newly granted lease. Does nothing if this member is not the leader.
-    pub(crate) fn on_grant(&mut self, id: LeaseId, ttl_s: i64, now: Moment) {
+    pub fn on_grant(&mut self, id: LeaseId, ttl_s: i64, now: Moment) {
         if self.term.is_some() {
             let ttl = seconds(ttl_s);
             self.set(id, now.plus(ttl), ttl, now);
@@ -141,7 +155,7 @@ impl Deadlines {
     }
 
     /// Resets the deadline of a lease that has not expired to its full TTL from `now`.
-    pub(crate) fn renew(&mut self, id: LeaseId, now: Moment) -> Renewal {
+    pub fn renew(&mut self, id: LeaseId, now: Moment) -> Renewal {
         let Some(term) = self.term else { return Renewal::NotLeading };
         let Some(deadline) = self.by_id.get(&id).copied() else { return Renewal::Unknown };
         if deadline.at <= now {
@@ -156,8 +170,14 @@ impl Deadlines {
         }
     }
 
+    /// Renews a lease for an acknowledgement in `term`. A member that leads again may still have
+    /// the deadlines of its earlier term, which lack the checkpoints of the leaders in between.
+    pub fn renew_in_term(&mut self, term: u64, id: LeaseId, now: Moment) -> Renewal {
+        if self.term == Some(term) { self.renew(id, now) } else { Renewal::NotLeading }
+    }
+
     /// Records that the log has cleared a lease's checkpoint of this round.
-    pub(crate) fn on_cleared(&mut self, id: LeaseId, round: u64) {
+    pub fn on_cleared(&mut self, id: LeaseId, round: u64) {
         if let Some(deadline) = self.by_id.get_mut(&id) {
             deadline.uncleared_round.take_if(|uncleared| *uncleared == round);
         }
@@ -165,7 +185,7 @@ impl Deadlines {
 
     /// Ends the current round: each of its checkpoints is in the log, will never be, or is ordered
     /// before any later proposal.
-    pub(crate) fn settle_checkpoints(&mut self) {
+    pub fn settle_checkpoints(&mut self) {
         self.round += 1;
     }
 
@@ -175,13 +195,13 @@ impl Deadlines {
     }
 
     /// Returns the time at which a lease expires.
-    pub(crate) fn deadline(&self, id: LeaseId) -> Option<Moment> {
+    pub fn deadline(&self, id: LeaseId) -> Option<Moment> {
         self.by_id.get(&id).map(|deadline| deadline.at)
     }
 
     /// Returns at most `limit` expired leases. Each is returned again after a delay, in case its
     /// revoke failed.
-    pub(crate) fn expired(&mut self, now: Moment, limit: usize) -> Vec<LeaseId> {
+    pub fn expired(&mut self, now: Moment, limit: usize) -> Vec<LeaseId> {
         let mut expired_ids = Vec::new();
         while expired_ids.len() < limit {
             let Some(&(at, id)) = self.scans.first() else { break };
@@ -201,7 +221,7 @@ impl Deadlines {
     /// Returns the remaining TTL (in seconds, rounded up) of every lease that has used up at least
     /// a second. The caller writes these checkpoints to the log because another leader will soon
     /// take over.
-    pub(crate) fn all_checkpoints(&mut self, now: Moment) -> Vec<(LeaseId, i64)> {
+    pub fn all_checkpoints(&mut self, now: Moment) -> Vec<(LeaseId, i64)> {
         let mut all = Vec::new();
         for (id, deadline) in &mut self.by_id {
             let remaining = now.until(deadline.at);
@@ -215,7 +235,7 @@ impl Deadlines {
 
     /// Returns at most `limit` leases that are due for a checkpoint, each with its remaining TTL
     /// (in seconds, rounded up).
-    pub(crate) fn due_checkpoints(&mut self, now: Moment, limit: usize) -> Vec<(LeaseId, i64)> {
+    pub fn due_checkpoints(&mut self, now: Moment, limit: usize) -> Vec<(LeaseId, i64)> {
         let mut due = Vec::new();
         while due.len() < limit {
             let Some(&(at, id)) = self.checkpoints.first() else { break };
@@ -238,7 +258,7 @@ impl Deadlines {
     }
 
     /// Drops the deadline of a lease that was revoked.
-    pub(crate) fn forget(&mut self, id: LeaseId) {
+    pub fn forget(&mut self, id: LeaseId) {
         if let Some(deadline) = self.by_id.remove(&id) {
             self.scans.remove(&(deadline.scan_at, id));
             if let Some(at) = deadline.checkpoint_at {

@@ -9,15 +9,12 @@ use futures::stream::FuturesUnordered;
 use proto::etcdserverpb::{LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
 use raft_proto::log::command;
 use store::LeaseId;
-use store::limits::LEASE_FENCE_VERSION;
 use tokio::time::MissedTickBehavior;
 
 use super::LeaseExpiry;
 use super::deadlines::KnownLease;
-use crate::limits::{
-    LEASE_CHECKPOINTS_PER_COMMAND_MAX, LEASE_EXTENSION_MIN, LEASE_HANDOVER_TIMEOUT,
-    LEASE_REVOKES_IN_FLIGHT_MAX, LEASE_SCAN_INTERVAL,
-};
+use super::succession::{Fence, new_term_extension};
+use crate::limits::{LEASE_HANDOVER_TIMEOUT, LEASE_REVOKES_IN_FLIGHT_MAX, LEASE_SCAN_INTERVAL};
 use crate::member::Member;
 use crate::member::auth::CallerIdentity;
 use crate::member::error::ServeError;
@@ -63,19 +60,11 @@ pub(crate) async fn run_expiry(member: Arc<Member>) {
     }
 }
 
-/// The term and the applied log index at which the leader takes a decision on leases.
-#[derive(Clone, Copy)]
-struct Fence {
-    term: u64,
-    index: u64,
-}
-
 impl Fence {
     /// Order: the caller reads the deadlines afterwards, when they have all grants up to the index.
     fn now(member: &Member, term: u64) -> Self {
-        let is_supported = member.reader().state_machine_version() >= LEASE_FENCE_VERSION;
-        let index = if is_supported { member.consensus().metrics().applied_index } else { 0 };
-        Self { term, index }
+        let version = member.reader().state_machine_version();
+        Self::new(term, version, member.consensus().metrics().applied_index)
     }
 
     async fn propose(self, member: &Member, request: command::Request) -> Result<(), ServeError> {
@@ -94,10 +83,6 @@ impl LeaseExpiry {
     ///
     /// Order: all entries of earlier terms are applied first. Otherwise an in-flight entry that
     /// clears a checkpoint would be missed, and a renewed lease would expire early.
-    ///
-    /// Each lease gets an extra election timeout, and at least [`LEASE_EXTENSION_MIN`]. This covers
-    /// the time without a leader, and renewals that the previous leader accepted after it was cut
-    /// off.
     async fn start_term(&self, member: &Member, term: u64) {
         // A leader that lost its quorum may resume in the same term while an earlier revoke is
         // still in flight: a new command is ordered after that revoke.
@@ -118,7 +103,7 @@ impl LeaseExpiry {
             granted_ttl_s: lease.granted_ttl_s,
             remaining_ttl_s: lease.remaining_ttl_s,
         });
-        let extension = member.config().election_timeout.max(LEASE_EXTENSION_MIN);
+        let extension = new_term_extension(member.config().election_timeout);
         deadlines.start_term(term, known, extension, self.clock.now());
         drop(deadlines);
         self.changed.notify_waiters();
@@ -177,7 +162,8 @@ impl LeaseExpiry {
     async fn write_checkpoints(&self, member: &Member, term: u64) {
         let fence = Fence::now(member, term);
         let now = self.clock.now();
-        let due = self.deadlines.lock().due_checkpoints(now, LEASE_CHECKPOINTS_PER_COMMAND_MAX);
+        let count_max = member.tuning.lease_checkpoints_per_command_max;
+        let due = self.deadlines.lock().due_checkpoints(now, count_max);
         self.write_round(member, fence, &due).await;
     }
 
@@ -214,7 +200,7 @@ impl LeaseExpiry {
         if due.is_empty() {
             return;
         }
-        for chunk in due.chunks(LEASE_CHECKPOINTS_PER_COMMAND_MAX) {
+        for chunk in due.chunks(member.tuning.lease_checkpoints_per_command_max) {
             let checkpoints = chunk
                 .iter()
                 .map(|&(LeaseId(id), remaining_ttl)| LeaseCheckpoint { id, remaining_ttl })

@@ -8,10 +8,11 @@
 //! and checkpoints carry the term and the log index at which they were decided, so they affect
 //! neither another term nor a later lease with the same ID. Must not know: gRPC.
 
-mod deadlines;
+pub(crate) mod deadlines;
 mod forward;
 mod keeper;
 mod renew;
+pub(crate) mod succession;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -23,9 +23,9 @@ use raft_proto::peer::{
 use store::LeaseId;
 
 use super::deadlines::Renewal;
+use super::succession::may_rely_on_leader_lease;
 use super::{ForwardQueue, LeaseExpiry};
-use crate::clock::Moment;
-use crate::limits::{LEASE_EXTENSION_MIN, LEASE_RENEWAL_BATCH_MAX};
+use crate::limits::LEASE_RENEWAL_BATCH_MAX;
 use crate::member::Member;
 use crate::member::error::ServeError;
 
@@ -157,6 +157,7 @@ impl LeaseExpiry {
         ttls: &mut [Option<i64>],
     ) -> Result<Option<UnclearedCheckpoints>, LeaseRequestError> {
         let mut uncleared = None;
+        let current_term = member.consensus().term();
         // The lock is held throughout, so that all checkpoints belong to one term.
         let (mut deadlines, now) = (self.deadlines.lock(), self.clock.now());
         for (&id, ttl) in ids.iter().zip(ttls).filter(|(_, ttl)| ttl.is_none()) {
@@ -164,7 +165,7 @@ impl LeaseExpiry {
                 *ttl = Some(0);
                 continue;
             };
-            match deadlines.renew(lease.id, now) {
+            match deadlines.renew_in_term(current_term, lease.id, now) {
                 Renewal::NotLeading | Renewal::Unknown => {
                     return Err(LeaseRequestError::NotLeading);
                 }
@@ -215,15 +216,9 @@ impl LeaseExpiry {
 
     async fn leads_by_lease(&self, member: &Member) -> bool {
         let _turn = self.leadership_checks.acquire().await;
-        self.may_rely_on_leader_lease(member) && member.consensus().leads_by_lease().await
-    }
-
-    /// Returns whether the leader's lease is recent enough for the extension of any next leader.
-    /// That lease lasts for almost this member's election timeout, which may be the longest.
-    fn may_rely_on_leader_lease(&self, member: &Member) -> bool {
-        let is_recent = |at: Moment| at.until(self.clock.now()) < LEASE_EXTENSION_MIN;
-        member.config().election_timeout <= LEASE_EXTENSION_MIN
-            || self.confirmed_at.lock().is_some_and(is_recent)
+        let confirmed_at = *self.confirmed_at.lock();
+        may_rely_on_leader_lease(member.config().election_timeout, confirmed_at, self.clock.now())
+            && member.consensus().leads_by_lease().await
     }
 
     async fn time_to_live_locally(
@@ -238,7 +233,12 @@ impl LeaseExpiry {
             result.ttl = MISSING_LEASE_TTL_S;
             return Ok(result);
         };
-        let remaining = self.deadlines.lock().remaining(id, self.clock.now());
+        let term = member.consensus().term();
+        let remaining = {
+            // The deadlines of an earlier term lack the renewals that other leaders handled since.
+            let deadlines = self.deadlines.lock();
+            deadlines.remaining(id, self.clock.now()).filter(|_| deadlines.term() == Some(term))
+        };
         let remaining = remaining.ok_or(LeaseRequestError::NotLeading)?;
         result.ttl = i64::try_from(remaining.as_secs()).unwrap_or(i64::MAX);
         result.granted_ttl = lease.granted_ttl_s;
