@@ -90,6 +90,12 @@ pub(crate) const SUITES: &[Suite] = &[
     // Some seeds run twice to check that the simulation is deterministic.
     Suite::new("simulation", 12, Runner::TestBuild("engram-sim"), "--seeds 500 --twice 50")
         .sample("--seeds 10 --twice 2"),
+    // The Rust tests check the same models within small bounds.
+    script(
+        "models",
+        5,
+        "ENGRAM_MODEL_BOUNDS=large cargo test --locked --workspace --test sim models::",
+    ),
     // Builds the simulation once more, from a copy of the source.
     Suite::new("planted bugs", 30, Runner::Xtask, "planted"),
     store("metrics", 1, "metrics").needs("etcd, prometheus").whole_in_test(),
