@@ -10,39 +10,53 @@
 
 use std::future::Future;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
+use anyhow::Context as _;
 use bytes::Bytes;
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb as pb;
-use server::ClientService;
 use services::etcdserverpb::auth_client::AuthClient;
 use tonic::{Response, Status};
 
 use crate::clock;
 use crate::cluster::{ROOT, SimCluster, WORKER};
+use crate::features::Feature;
 use crate::operator_client::{OperatorClient, OperatorTask, Pause, RETRY_INTERVAL};
 use crate::plan::SimPlan;
 use crate::prohibitions::STRANGERS_KEY;
 use crate::requests;
+use crate::schedule::SimService;
 
-/// The logical time since which authentication has definitely been enabled, or 0 if it may be
-/// disabled. The time is set when a member confirms AuthEnable, and cleared before AuthDisable is
-/// sent. Clones share the value.
-#[derive(Clone, Default)]
-struct OnSince(Arc<AtomicU64>);
+/// Returns the highest auth revision at which a member has authentication enabled, or 0. Disabling
+/// raises the revision, so a later linearizable read that sees no higher one needs a permission.
+pub(crate) fn enabled_auth_revision(cluster: &SimCluster) -> u64 {
+    let processes = (0..cluster.size()).filter_map(|member| cluster.process(member));
+    let enabled =
+        processes.filter(|it| it.reader().auth_enabled() && !it.observer.is_disregarded());
+    enabled.map(|process| process.reader().auth_revision()).max().unwrap_or(0)
+}
+
+/// Creates the clients' users, if the run has authentication. Under faults, these many steps would
+/// take most of the run.
+pub(crate) async fn create_users(cluster: &Arc<SimCluster>) {
+    if cluster.world.has(Feature::Users) {
+        let creations = [ROOT, WORKER, requests::LIMITED].map(|name| async move {
+            OperatorClient::new(cluster, name).make_user(name).await;
+        });
+        futures::future::join_all(creations).await;
+    }
+}
 
 /// Starts the administrator and the unauthenticated client, if the plan includes authentication.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<Administrator> {
     let cluster = Arc::clone(cluster);
     OperatorTask::start(plan.between_switches_ms.map(|between_ms| {
         move |pause: Pause| {
-            let on_since = OnSince::default();
             let stranger = OperatorClient::new(&cluster, "stranger");
-            tokio::spawn(intrude(stranger, pause.clone(), on_since.clone()));
+            tokio::spawn(intrude(stranger, pause.clone()));
             let operator = OperatorClient::new(&cluster, "administrator");
-            Administrator { operator, on_since }.work(pause, between_ms)
+            Administrator { operator, may_enable_late: false }.work(pause, between_ms)
         }
     }))
 }
@@ -57,55 +71,77 @@ pub(crate) async fn finish(work: OperatorTask<Administrator>) {
 /// A simulated administrator who repeatedly enables and disables authentication.
 pub(crate) struct Administrator {
     operator: OperatorClient,
-    on_since: OnSince,
+    /// Whether a request to enable authentication has failed, and may still take effect.
+    may_enable_late: bool,
 }
 
 impl Administrator {
     async fn work(mut self, pause: Pause, (low, high): (u64, u64)) -> Self {
-        for name in [ROOT, WORKER] {
-            self.operator.make_user(name).await;
-        }
-        loop {
-            clock::pass(self.operator.dice.millis(low, high)).await;
-            if pause.is_on() {
-                return self;
-            }
-            let response = self.operator.call("switch authentication on", |process| {
-                let mut client = process.auth();
-                async move { client.auth_enable(pb::AuthEnableRequest {}).await }
-            });
-            if let Some(Ok(_)) = response.await {
-                let now = self.operator.cluster.world.moment() + 1;
-                self.on_since.0.store(now, Ordering::Relaxed);
-            }
-            clock::pass(self.operator.dice.millis(500, 6_000)).await;
+        while !pause.is_on() {
+            self.switch_on().await;
+            clock::pass(self.operator.dice.millis(500, 9_000)).await;
             self.switch_off().await;
+            clock::pass(self.operator.dice.millis(low, high)).await;
+        }
+        self
+    }
+
+    async fn switch_on(&mut self) {
+        let response = self.operator.call("switch authentication on", |process| {
+            let (mut client, reader) = (process.auth(), process.reader().clone());
+            async move {
+                let before = reader.auth_revision();
+                let response = client.auth_enable(pb::AuthEnableRequest {}).await?;
+                // A late request to disable authentication raises the revision.
+                Ok(response.map(|_| reader.auth_enabled() || reader.auth_revision() > before))
+            }
+        });
+        match response.await {
+            Some(Ok(has_effect)) => self.check_effect("Auth/AuthEnable", has_effect),
+            _ => self.may_enable_late = true,
         }
     }
 
     async fn switch_off(&mut self) {
-        self.on_since.0.store(0, Ordering::Relaxed);
-        let off = self.operator.until_done("switch authentication off", |mut client| async move {
-            client.auth_disable(pb::AuthDisableRequest {}).await
-        });
-        off.await;
+        loop {
+            let response = self.operator.call("switch authentication off", |process| {
+                let (mut client, reader) = (process.auth(), process.reader().clone());
+                async move {
+                    let response = client.auth_disable(pb::AuthDisableRequest {}).await?;
+                    Ok(response.map(|_| !reader.auth_enabled()))
+                }
+            });
+            match response.await {
+                Some(Ok(is_off)) if is_off || !self.may_enable_late => {
+                    return self.check_effect("Auth/AuthDisable", is_off);
+                }
+                _ => clock::pass(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    fn check_effect(&self, rpc: &'static str, has_effect: bool) {
+        let outcome = has_effect.then_some(()).context("it had no effect on its member");
+        self.operator.cluster.world.check_response(rpc, outcome);
     }
 }
 
 /// Reads and writes as an unauthenticated client. The observers check its writes, and its reads
 /// must be rejected while authentication is definitely enabled.
-async fn intrude(mut operator: OperatorClient, pause: Pause, on_since: OnSince) {
+async fn intrude(mut operator: OperatorClient, pause: Pause) {
     let mut written = 0;
     while !pause.is_on() {
         clock::pass(operator.dice.millis(20, 600)).await;
-        let before = on_since.0.load(Ordering::Relaxed);
         if operator.dice.chance(500) {
+            let enabled = enabled_auth_revision(&operator.cluster);
             let response = operator.call("read of a stranger", |process| {
-                let mut client = process.kv_of_stranger();
-                async move { client.range(requests::range(STRANGERS_KEY)).await }
+                let (mut client, reader) = (process.kv_of_stranger(), process.reader().clone());
+                async move {
+                    let response = client.range(requests::range(STRANGERS_KEY)).await?;
+                    Ok(response.map(|_| reader.auth_revision()))
+                }
             });
-            let succeeded = matches!(response.await, Some(Ok(_)));
-            if succeeded && before != 0 && before == on_since.0.load(Ordering::Relaxed) {
+            if matches!(response.await, Some(Ok(revision)) if enabled > 0 && revision <= enabled) {
                 operator
                     .cluster
                     .world
@@ -161,7 +197,7 @@ impl OperatorClient {
     }
 
     /// Retries until a member confirms the change, even if an earlier request already made it.
-    async fn until_done<T, F>(&mut self, what: &str, call: impl Fn(AuthClient<ClientService>) -> F)
+    async fn until_done<T, F>(&mut self, what: &str, call: impl Fn(AuthClient<SimService>) -> F)
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {

@@ -12,9 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
 use futures::stream;
-use proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest};
+use proto::etcdserverpb::{
+    LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+};
 use raft_proto::log::command::Request;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -22,6 +24,7 @@ use tokio::time::Instant;
 
 use crate::clock;
 use crate::cluster::{SimCluster, SimProcess};
+use crate::features::Feature;
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::requests;
@@ -87,6 +90,11 @@ impl Holder {
         &self.cluster.world
     }
 
+    fn election_timeout_max(&self) -> Duration {
+        let of_source = self.cluster.source.as_ref().map(|it| it.cluster.election_timeout_max());
+        self.cluster.election_timeout_max().max(of_source.unwrap_or_default())
+    }
+
     fn goes_on(&self) -> bool {
         !self.stopped.load(Ordering::Relaxed)
     }
@@ -121,7 +129,10 @@ impl Holder {
         process: &SimProcess,
         response: impl Future<Output = T>,
     ) -> Option<T> {
-        process.await_response(self.dice.millis(200, 9_000), response).await
+        let cancels = self.world().has(Feature::Cancellations) && self.dice.chance(100);
+        let timeout = if cancels { self.dice.millis(0, 30) } else { self.dice.millis(200, 9_000) };
+        let response = process.await_response(timeout, response).await;
+        response.filter(|_| !process.observer.is_disregarded())
     }
 
     fn trace(&self, process: &SimProcess, what: std::fmt::Arguments<'_>) {
@@ -135,7 +146,9 @@ impl Holder {
     async fn take(&mut self) -> Option<HeldLease> {
         self.taken += 1;
         let id = 1_000_000_000 * (self.number as i64 + 1) + self.taken;
-        let ttl_s = self.dice.between(2, 9);
+        // A member raises a TTL that is below one and a half of its election timeouts.
+        let shortest_s = (self.election_timeout_max() * 3 / 2).as_millis().div_ceil(1_000);
+        let ttl_s = self.dice.between(shortest_s as u64, 9);
         let held = HeldLease { id, ttl: Duration::from_secs(ttl_s) };
         let process = self.member().await;
         self.world().leases.lock().record_grant_request(id, held.ttl);
@@ -181,6 +194,9 @@ impl Holder {
             let wait = held.ttl * part / 100;
             clock::pass(wait).await;
             let sent = Instant::now();
+            let mut leadership = process.consensus().leadership_changes();
+            let reaches_leader =
+                leadership.borrow_and_update().is_leader && !self.world().delays_tasks();
             // A member batches the renewals that arrive together.
             let ahead = *self.dice.pick(&[None, None, Some(held.id), Some(NEVER_GRANTED)]);
             let ids = Vec::from_iter(ahead.into_iter().chain([held.id]));
@@ -195,15 +211,19 @@ impl Holder {
             if response.ttl <= 0 {
                 let checked = self.world().leases.lock().reported_gone(held.id);
                 self.check(&process, checked);
+                if reaches_leader && matches!(leadership.has_changed(), Ok(false)) {
+                    let checked = self.world().leases.lock().check_renewal_was_late(held.id, sent);
+                    self.check(&process, checked);
+                }
                 return After::LetGo;
             }
             let ttl = Duration::from_secs(response.ttl.unsigned_abs());
             let noted = self.world().leases.lock().renewed(held.id, sent, ttl);
-            self.check(&process, noted);
+            self.world().check_response("Lease/LeaseKeepAlive", noted);
             match self.dice.below(10) {
                 0 => return After::LetGo,
                 1 | 2 => return After::Renew,
-                3 => self.check_remaining_ttl(held).await,
+                3..6 => self.check_remaining_ttl(held).await,
                 _ => {}
             }
         }
@@ -232,6 +252,7 @@ impl Holder {
     /// new leader's extension.
     async fn check_remaining_ttl(&mut self, held: HeldLease) {
         let process = self.member().await;
+        let floor = self.world().ledger.lock().newest();
         let request = LeaseTimeToLiveRequest { id: held.id, keys: true };
         let mut leases = process.leases();
         let response = self.await_response(&process, leases.lease_time_to_live(request)).await;
@@ -245,24 +266,40 @@ impl Holder {
             let checked = self.world().leases.lock().reported_gone(held.id);
             return self.check(&process, checked);
         }
-        let most = held.ttl + EXTENSION_MAX;
-        if Duration::from_secs(rest.unsigned_abs()) > most {
-            let id = held.id;
-            self.check(&process, Err(anyhow!("lease {id} has {rest} s of at most {most:?}")));
-        }
+        let checked = self.check_live_lease(held, floor, &response);
+        self.world().check_response("Lease/LeaseTimeToLive", checked);
+    }
+
+    fn check_live_lease(
+        &self,
+        held: HeldLease,
+        floor: i64,
+        response: &LeaseTimeToLiveResponse,
+    ) -> Result<()> {
+        let most = held.ttl + self.election_timeout_max();
+        ensure!(response.ttl.unsigned_abs() <= most.as_secs(), "{response:?} exceeds {most:?}");
+        let granted = Duration::from_secs(response.granted_ttl.unsigned_abs());
+        ensure!(granted == held.ttl, "{response:?} was granted {:?}", held.ttl);
+        let ledger = self.world().ledger.lock();
+        let [start, end] = ['/', '0'].map(|last| format!("held/{}{last}", held.id));
+        let has_keys = |revision| {
+            let kvs = ledger.range(start.as_bytes(), end.as_bytes(), revision);
+            kvs.len() == response.keys.len() && kvs.iter().all(|kv| response.keys.contains(&kv.key))
+        };
+        // A source may list keys that the ledger does not have yet.
+        let is_right = self.cluster.source.is_some() || (floor..=ledger.newest()).any(has_keys);
+        ensure!(is_right, "{response:?} has the wrong keys");
+        Ok(())
     }
 }
 
 /// The ID of a lease that no client requests.
 const NEVER_GRANTED: i64 = -1;
 
-/// The time that a new leader adds, because clients could not renew while there was no leader.
-const EXTENSION_MAX: Duration = Duration::from_secs(1);
-
-fn text(response: &Option<Result<requests::SimResponse, tonic::Status>>) -> String {
+fn text(response: &Option<Result<i64, tonic::Status>>) -> String {
     match response {
         None => "no response".to_owned(),
-        Some(Ok((revision, _))) => format!("ok at {revision}"),
+        Some(Ok(revision)) => format!("ok at {revision}"),
         Some(Err(status)) => status.message().to_owned(),
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct LeaseBook {
     /// The highest revision that was processed.
     revision: i64,
     leases: BTreeMap<i64, LeaseNote>,
+    /// The IDs of all leases at `index`, including those that are not in `leases`.
+    existing: BTreeSet<i64>,
     /// The ID of the lease that each key is currently attached to.
     attached: BTreeMap<Bytes, i64>,
 }
@@ -91,6 +93,21 @@ impl LeaseBook {
         }
     }
 
+    /// Checks a lease that has ended although a renewal reached a stable leader at `arrived`.
+    pub(crate) fn check_renewal_was_late(&self, id: i64, arrived: Instant) -> Result<()> {
+        let Some(noted) = self.leases.get(&id).filter(|_| !self.has_source) else { return Ok(()) };
+        if arrived < noted.promised && noted.ended.is_some_and(|at| at < arrived + noted.ttl) {
+            let early = noted.promised - arrived;
+            bail!("lease {id} expired although its renewal reached the leader {early:?} early");
+        }
+        Ok(())
+    }
+
+    /// Returns whether a lease exists in the newest state, or `None` if a source may know better.
+    pub(crate) fn exists(&self, id: i64) -> Option<bool> {
+        (!self.has_source).then(|| self.existing.contains(&id))
+    }
+
     /// Follows new revisions to track which lease holds which key. Revisions that were already seen
     /// are skipped.
     pub(crate) fn follow(&mut self, events: &[RevisionEvents]) -> Result<()> {
@@ -134,6 +151,7 @@ impl LeaseBook {
             return Ok(());
         }
         self.index = index;
+        self.existing.clone_from(living);
         let now = Instant::now();
         for (id, noted) in &mut self.leases {
             let lives = living.contains(id);

@@ -8,10 +8,13 @@
 //! Must not know: anything about members except what they report.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, ensure};
+use bytes::Bytes;
 use checkers::history::StoreChange;
 use prost::Message as _;
+use proto::etcdserverpb::AlarmMember;
 use proto::mvccpb::KeyValue;
 use store::{Digest, EventKind, LogId, RevisionEvents};
 
@@ -19,8 +22,17 @@ use store::{Digest, EventKind, LogId, RevisionEvents};
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct RevisionChanges {
     pub(crate) changes: Vec<StoreChange>,
+    /// The same changes in full. A deletion has version 0.
+    pub(crate) key_values: Vec<KeyValue>,
     /// The encoded key-values, which must be byte-identical on all members.
-    encoded: Vec<bytes::Bytes>,
+    encoded: Vec<Bytes>,
+}
+
+impl RevisionChanges {
+    fn equals(&self, other: &RevisionEvents) -> bool {
+        let own = self.encoded.iter().zip(self.changes.iter().map(|it| it.value.is_none()));
+        own.eq(other.events.iter().map(|event| (&event.kv, event.kind == EventKind::Delete)))
+    }
 }
 
 /// The agreed history of entries, revisions and leaders.
@@ -28,7 +40,11 @@ pub(crate) struct RevisionChanges {
 pub(crate) struct Ledger {
     entries: BTreeMap<u64, (LogId, Digest)>,
     revisions: BTreeMap<i64, RevisionChanges>,
+    /// The changes of each key, in order.
+    versions: BTreeMap<Bytes, Vec<KeyValue>>,
     leaders: BTreeMap<u64, u64>,
+    /// The successive sets of active alarms.
+    alarms: Vec<Vec<AlarmMember>>,
 }
 
 /// The revision of the first write. A new store starts at revision 1.
@@ -52,15 +68,18 @@ impl Ledger {
     /// Records a published revision, or checks it against the earlier record.
     pub(crate) fn published(&mut self, events: &RevisionEvents) -> Result<()> {
         let revision = events.revision.0;
-        let written = written(events)?;
         match self.revisions.get(&revision) {
-            Some(known) if *known == written => Ok(()),
+            Some(known) if known.equals(events) => Ok(()),
             Some(known) => Err(anyhow!(
                 "revision {revision} changed {:?}, but it had changed {:?}",
-                written.changes,
+                written(events)?.changes,
                 known.changes
             )),
             None if revision == self.newest() + 1 => {
+                let written = written(events)?;
+                for kv in &written.key_values {
+                    self.versions.entry(kv.key.clone()).or_default().push(kv.clone());
+                }
                 self.revisions.insert(revision, written);
                 Ok(())
             }
@@ -75,6 +94,30 @@ impl Ledger {
             Some(known) if known == leader => Ok(false),
             Some(known) => Err(anyhow!("term {term} is led by {leader:x} and by {known:x}")),
         }
+    }
+
+    pub(crate) fn leader_of(&self, term: u64) -> Option<u64> {
+        self.leaders.get(&term).copied()
+    }
+
+    /// Records the alarms that are active after an entry, if it is the newest entry.
+    pub(crate) fn record_alarms(&mut self, index: u64, alarms: Vec<AlarmMember>) {
+        let is_newest = self.entries.last_key_value().is_some_and(|(newest, _)| *newest == index);
+        if is_newest && self.alarms.last() != Some(&alarms) {
+            self.alarms.push(alarms);
+        }
+    }
+
+    /// Returns how often the active alarms have changed.
+    pub(crate) fn alarm_changes(&self) -> usize {
+        self.alarms.len().saturating_sub(1)
+    }
+
+    /// Checks that exactly these alarms were active at some time after `changes` changes.
+    pub(crate) fn check_alarms(&self, changes: usize, alarms: &[AlarmMember]) -> Result<()> {
+        let possible = &self.alarms[changes..];
+        ensure!(possible.iter().any(|it| it == alarms), "got {alarms:?}, not one of {possible:?}");
+        Ok(())
     }
 
     /// Returns the newest revision that any member has published.
@@ -97,15 +140,21 @@ impl Ledger {
         self.revisions.get(&revision)
     }
 
-    /// Returns the value that `key` had at `revision`, with the revision that wrote the value.
-    /// Returns `None` if the key did not exist then.
-    pub(crate) fn value(&self, key: &str, revision: i64) -> Option<(i64, &str)> {
-        let earlier = self.revisions.range(..=revision).rev();
-        let mut changes = earlier.flat_map(|(at, written)| {
-            written.changes.iter().rev().map(move |change| (*at, change))
-        });
-        let (at, change) = changes.find(|(_, change)| change.key == key)?;
-        change.value.as_deref().map(|value| (at, value))
+    /// Returns all changes of a key, in order. A deletion has version 0.
+    pub(crate) fn versions(&self, key: &[u8]) -> &[KeyValue] {
+        self.versions.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns a key as it was at `revision`, or `None` if it did not exist then.
+    pub(crate) fn get(&self, key: &[u8], revision: i64) -> Option<&KeyValue> {
+        version_at(self.versions(key), revision)
+    }
+
+    /// Returns the keys of a range as they were at `revision`, in order.
+    pub(crate) fn range(&self, start: &[u8], end: &[u8], revision: i64) -> Vec<&KeyValue> {
+        let later = self.versions.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        let keys = later.take_while(|(key, _)| is_in_range(key, start, end));
+        keys.filter_map(|(_, versions)| version_at(versions, revision)).collect()
     }
 
     /// Returns all recorded puts and deletions, in revision order.
@@ -114,15 +163,31 @@ impl Ledger {
     }
 }
 
+/// Returns whether a key is in a range, which is given as in etcd's requests.
+pub(crate) fn is_in_range(key: &[u8], start: &[u8], end: &[u8]) -> bool {
+    match end {
+        [] => key == start,
+        [0] => key >= start,
+        _ => (start..end).contains(&key),
+    }
+}
+
+fn version_at(versions: &[KeyValue], revision: i64) -> Option<&KeyValue> {
+    let known = versions.partition_point(|kv| kv.mod_revision <= revision);
+    versions[..known].last().filter(|kv| kv.version > 0)
+}
+
 fn written(events: &RevisionEvents) -> Result<RevisionChanges> {
     let mut changes = Vec::with_capacity(events.events.len());
+    let mut key_values = Vec::with_capacity(events.events.len());
     for event in events.events.iter() {
         let kv = KeyValue::decode(event.kv.clone())
             .map_err(|error| anyhow!("an event is not a valid key-value: {error}"))?;
         changes.push(change(&kv, event.kind == EventKind::Delete));
+        key_values.push(kv);
     }
     let encoded = events.events.iter().map(|event| event.kv.clone()).collect();
-    Ok(RevisionChanges { changes, encoded })
+    Ok(RevisionChanges { changes, key_values, encoded })
 }
 
 /// Converts the key-value pair of a watch event into a record of a put or a deletion.
@@ -146,6 +211,7 @@ mod tests {
             key: bytes::Bytes::from_static(b"k"),
             value: bytes::Bytes::copy_from_slice(value.as_bytes()),
             mod_revision: revision,
+            version: revision - 1,
             ..KeyValue::default()
         };
         let event = Event {
@@ -179,9 +245,8 @@ mod tests {
         ledger.published(&put(2, "a")).expect("no violation");
         assert!(ledger.published(&put(2, "b")).is_err());
         ledger.published(&put(3, "b")).expect("no violation");
-        assert_eq!(ledger.value("k", 2), Some((2, "a")));
-        assert_eq!(ledger.value("k", 9), Some((3, "b")));
-        assert_eq!(ledger.value("k", 1), None);
+        let changed_at = |revision| ledger.get(b"k", revision).map(|kv| kv.mod_revision);
+        assert_eq!([1, 2, 9].map(changed_at), [None, Some(2), Some(3)]);
     }
 
     #[test]

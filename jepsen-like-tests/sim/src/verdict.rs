@@ -10,10 +10,12 @@ use std::time::Duration;
 use checkers::history::{ClientAction, Operation, StoreChange};
 use checkers::linear::{self, LinearizabilityError};
 use checkers::revision;
+use proto::etcdserverpb::RangeRequest;
 use raft_proto::log::command::Request;
 use store::Revision;
 use tokio::time::Instant;
 
+use crate::clients::check_renewals_are_answered;
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::requests;
@@ -42,6 +44,9 @@ pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
             return;
         }
     }
+    let rest = deadline - Instant::now();
+    check_renewals_are_answered(cluster).await;
+    let deadline = Instant::now() + rest;
     // Wait for all leases to expire before comparing the members, because each expiry changes the
     // state.
     let ended = || cluster.world.leases.lock().living().is_none();
@@ -162,14 +167,14 @@ pub(crate) fn check_history(cluster: &SimCluster, operations: &[Operation], reje
             world.report(format_args!("{value:?} was rejected, but revision {revision} wrote it"));
         }
     }
-    for failure in check_linearizability(&order, operations) {
+    for failure in check_linearizability(&order, &resolve_deletions(&changes, operations)) {
         world.report(format_args!("{failure}"));
     }
     check_member_states(cluster);
 }
 
 /// Finds a value that was written at two revisions, which means that a command was applied twice.
-/// Clients never write the same value twice: each of their values ends with a number.
+/// Clients never write the same value twice: each of their values has a dash and a number.
 fn find_duplicate_write(changes: &[StoreChange]) -> Option<(&str, i64, i64)> {
     let mut written: BTreeMap<&str, i64> = BTreeMap::new();
     changes.iter().find_map(|change| {
@@ -194,19 +199,41 @@ fn check_member_states(cluster: &SimCluster) {
             world.report(format_args!("m{member} counted {mismatches} digest mismatches"));
         }
         let ledger = world.ledger.lock();
-        let newest = ledger.newest();
-        for key in ledger.changes().into_iter().map(|change| change.key) {
-            let read = requests::read_from_state(process.reader(), &key).ok().flatten();
-            let read = read.as_ref().map(|found| (found.mod_revision, found.value.as_str()));
-            if read != ledger.value(&key, newest) {
-                drop(ledger);
-                return world.report(format_args!("m{member} ends with {key} = {read:?}"));
-            }
+        let expected = ledger.range(&[0], &[0], ledger.newest());
+        let everything = RangeRequest { range_end: vec![0].into(), ..requests::range("\0") };
+        let stored = process.reader().range(&everything).unwrap_or_default().kvs;
+        let stored: Vec<_> = stored.iter().filter_map(|kv| kv.decode().ok()).collect();
+        let positions = 0..stored.len().max(expected.len());
+        let mut pairs = positions.map(|at| (stored.get(at), expected.get(at).copied()));
+        if let Some((stored, expected)) = pairs.find(|(stored, expected)| stored != expected) {
+            return world.report(format_args!("m{member} ends with {stored:?}, not {expected:?}"));
         }
     }
     if hashes.windows(2).any(|pair| pair[0] != pair[1]) {
         world.report(format_args!("HashKV differs: {hashes:?}"));
     }
+}
+
+/// Keeps only as many deletions with an unknown outcome as the history needs, and lets each begin
+/// shortly before its revision. Such deletions are interchangeable, so the search would otherwise
+/// try all their subsets. A history that is linearizable afterwards was linearizable before.
+fn resolve_deletions(changes: &[StoreChange], operations: &[Operation]) -> Vec<Operation> {
+    let (mut unknown, mut kept): (Vec<_>, Vec<_>) = operations
+        .iter()
+        .cloned()
+        .partition(|it| it.action == ClientAction::Delete { existed: None });
+    unknown.sort_by_key(|operation| operation.invoked_ns);
+    let done = ClientAction::Delete { existed: Some(true) };
+    for StoreChange { key, revision, .. } in changes.iter().filter(|it| it.value.is_none()) {
+        let Some(first) = unknown.iter().position(|it| it.key == *key) else { continue };
+        if !operations.iter().any(|it| it.revision == *revision && it.action == done) {
+            let deletion = unknown.remove(first);
+            let earlier = operations.iter().filter(|it| (1..*revision).contains(&it.revision));
+            let invoked_ns = earlier.map(|it| it.invoked_ns).fold(deletion.invoked_ns, u64::max);
+            kept.push(Operation { invoked_ns, action: done.clone(), ..deletion });
+        }
+    }
+    kept
 }
 
 /// Returns a message for each key whose history could not be shown to be linearizable.

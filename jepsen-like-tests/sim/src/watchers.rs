@@ -24,7 +24,6 @@ use tokio::sync::mpsc;
 
 use crate::clock;
 use crate::cluster::{SimCluster, SimProcess};
-use crate::ledger::change;
 use crate::random::Dice;
 
 /// The progress of all watchers of a run.
@@ -273,22 +272,18 @@ impl SimWatcher {
 
     fn compare(&self, process: &SimProcess, revision: i64, events: &[Event]) -> Result<()> {
         let ledger = self.cluster.world.ledger.lock();
-        let is_delete = |event: &Event| event.r#type == i32::from(EventType::Delete);
-        let actual =
-            events.iter().filter_map(|event| Some(change(event.kv.as_ref()?, is_delete(event))));
-        let actual: Vec<_> = actual.collect();
-        let expected = ledger.at(revision).map(|written| &written.changes);
-        if expected != Some(&actual) {
-            bail!("revision {revision} arrived as {actual:?}, expected {expected:?}");
+        let expected = ledger.at(revision).map_or(&[][..], |written| &written.key_values);
+        let actual = events.iter().map(|it| (it.kv.as_ref(), it.r#type() == EventType::Delete));
+        if !actual.eq(expected.iter().map(|kv| (Some(kv), kv.version == 0))) {
+            bail!("revision {revision} arrived as {events:?}, expected {expected:?}");
         }
         let compacted = process.reader().compacted_revision().0;
-        for (event, change) in events.iter().zip(&actual).filter(|_| self.prev_kv) {
-            let before = ledger.value(&change.key, revision - 1);
-            let previous = event.prev_kv.as_ref().map(|kv| (kv.mod_revision, kv.value.as_ref()));
-            let expected = before.map(|(at, value)| (at, value.as_bytes()));
+        for (event, kv) in events.iter().zip(expected).filter(|_| self.prev_kv) {
+            let previous = event.prev_kv.as_ref();
             // The previous value may have been removed by a compaction.
-            if previous != expected && !(previous.is_none() && compacted >= revision) {
-                bail!("previous value of {change:?} arrived as {previous:?}");
+            let is_compacted = previous.is_none() && compacted >= revision;
+            if previous != ledger.get(&kv.key, revision - 1) && !is_compacted {
+                bail!("previous value of {kv:?} arrived as {previous:?}");
             }
         }
         Ok(())
