@@ -3,8 +3,9 @@
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest, request_op};
 use raft::{DiskBudget, ProposeError};
 use raft_proto::log::{Command, command};
+use rig::pause::wait_until;
 
-use crate::members::{eventually, leader, put, started};
+use crate::members::{leader, put, started};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn delegated_write_whose_response_is_too_large_has_an_unknown_outcome_and_is_not_repeated() {
@@ -17,8 +18,8 @@ async fn delegated_write_whose_response_is_too_large_has_an_unknown_outcome_and_
         reserve_bytes: 1 << 30,
         follow_bytes: 1 << 30,
     });
-    let has_budget = || follower.cluster_budget().growth_bytes <= 1 << 30;
-    eventually("the leader's budget", || has_budget().then_some(())).await;
+    let has_budget = async || follower.cluster_budget().growth_bytes <= 1 << 30;
+    wait_until("the leader's budget", has_budget).await;
     let before = follower.delegate(put("large", vec![0; 1 << 20])).await.expect("accepted");
 
     let write = PutRequest { key: "small".into(), ..Default::default() };

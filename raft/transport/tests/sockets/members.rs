@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use engram_raft_transport::{self as raft_transport, TonicTransport};
 use proto::etcdserverpb::PutRequest;
@@ -12,6 +12,7 @@ use raft::{
     Retention, RuntimeChoice, Timing,
 };
 use raft_proto::log::{Command, command};
+use rig::pause::eventually;
 use store::engine::MemoryEngines;
 use store::{AppliedBatch, Reader, Revision};
 use tokio::net::TcpListener;
@@ -114,19 +115,7 @@ pub(crate) async fn started(disks: &[MemberDisk; 3]) -> Vec<(Consensus, Reader)>
 /// Waits for a leader and returns its index in `members`.
 pub(crate) async fn leader(members: &[(Consensus, Reader)]) -> usize {
     let leads = |member: &(Consensus, Reader)| member.0.leadership().is_leader;
-    eventually("a leader", || members.iter().position(leads)).await
-}
-
-/// Polls until `poll` returns a value, for at most one minute.
-pub(crate) async fn eventually<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "no {what} within a minute");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    eventually("a leader", async || members.iter().position(leads)).await
 }
 
 pub(crate) fn put(key: &str, value: Vec<u8>) -> Command {

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use raft::Retention;
 use raft::log::{LogFile, LogFiles, LogLimits, MemoryLogFiles};
+use rig::pause::{eventually, wait_until};
 
-use crate::members::{MemberDisk, cluster_of, eventually, leader, listeners, put, start, started};
+use crate::members::{MemberDisk, cluster_of, leader, listeners, put, start, started};
 use crate::slow_link::PeerProxy;
 
 /// Returns pseudo-random bytes, which cannot be compressed.
@@ -49,14 +50,14 @@ async fn snapshot_over_a_slow_link_resumes_after_a_disconnect() {
     // interrupt the snapshot a second time.
     let founded = leading.membership_index();
     let (late, reader) = start(2, &cluster, behind, &disk()).await;
-    eventually("the data marks", || (late.membership_index() > founded).then_some(())).await;
+    wait_until("the data marks", async || late.membership_index() > founded).await;
     line.cut();
     let needed = leading.last_log_id().index + 1;
     for number in 0..6 {
         let value = noise(LARGE, number);
         leading.propose(put(&format!("large{number}"), value)).await.expect("accepted");
     }
-    eventually("log purge", || (leading.metrics().cut_index > needed + 1).then_some(())).await;
+    wait_until("log purge", async || leading.metrics().cut_index > needed + 1).await;
 
     // Keep writing, so that every new checkpoint would differ from the previous one.
     let writer = leading.clone();
@@ -68,16 +69,13 @@ async fn snapshot_over_a_slow_link_resumes_after_a_disconnect() {
         }
     });
     line.restore();
-    eventually("half of the snapshot", || {
-        (line.forwarded_bytes() > 3 * LARGE as u64).then_some(())
-    })
-    .await;
+    wait_until("half of the snapshot", async || line.forwarded_bytes() > 3 * LARGE as u64).await;
     line.cut();
     line.restore();
-    eventually("a snapshot", || (reader.revision().0 > 6).then_some(())).await;
+    wait_until("a snapshot", async || reader.revision().0 > 6).await;
     writes.abort();
     let revision = members[0].1.revision();
-    eventually("the whole state", || (reader.revision() >= revision).then_some(())).await;
+    wait_until("the whole state", async || reader.revision() >= revision).await;
     // The data sent before the disconnect is not sent again, so the time spent on it is not wasted.
     let forwarded = line.forwarded_bytes();
     assert!(forwarded < 8 * LARGE as u64, "{forwarded} bytes for {} of data", 6 * LARGE);
@@ -208,7 +206,7 @@ async fn leader_with_a_hung_log_disk_bounds_its_memory_and_is_replaced() {
             ticks.tick().await;
         }
     });
-    let next = eventually("another leader", || {
+    let next = eventually("another leader", async || {
         let leads = |number: &usize| members[*number].0.leadership().is_leader;
         (0..3).filter(|number| *number != stuck).find(leads)
     })
@@ -223,10 +221,7 @@ async fn leader_with_a_hung_log_disk_bounds_its_memory_and_is_replaced() {
         drop(proposal.await.expect("no panic"));
     }
     let revision = members[next].1.revision();
-    eventually("a member that caught up", || {
-        (members[stuck].1.revision() >= revision).then_some(())
-    })
-    .await;
+    wait_until("a member that caught up", async || members[stuck].1.revision() >= revision).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -251,7 +246,7 @@ async fn raft_heartbeat_thread_does_no_file_io() {
     // The third member starts for the first time and needs the whole log.
     members.push(start(2, &cluster, listeners.next().expect("three"), &disks[2]).await);
     let revision = members[0].1.revision().max(members[1].1.revision());
-    eventually("a late member", || (members[2].1.revision() >= revision).then_some(())).await;
+    wait_until("a late member", async || members[2].1.revision() >= revision).await;
     let reads: u64 = hanging.iter().map(|hanging| hanging.reads.load(Ordering::Relaxed)).sum();
     assert!(reads >= 50, "{reads} reads: nothing was read from the disk");
     for hanging in &hanging {
