@@ -191,6 +191,11 @@ impl Member {
         self.publishing.auth_changes()
     }
 
+    /// Returns a cursor that visits the current users and roles, and each later state of them.
+    pub(crate) fn auth_cursor(&self) -> auth::AuthCursor {
+        self.publishing.auth_history().cursor()
+    }
+
     /// Returns the exporter of tracing spans, or `None` if tracing is off.
     pub(crate) fn spans(&self) -> Option<&Spans> {
         self.spans.as_ref()

@@ -13,7 +13,7 @@ use tokio::sync::watch as channel;
 use watch::Hub;
 
 use super::Member;
-use super::auth::SimpleTokens;
+use super::auth::{AuthHistory, SimpleTokens};
 use super::backup::recorder::ChangeRecorder;
 use super::lease::LeaseExpiry;
 use super::tuning::Tuning;
@@ -24,6 +24,7 @@ use crate::metrics::counts::AppliedCounts;
 /// Receives batches from the apply task.
 pub(crate) struct MemberPublisher {
     hub: OnceLock<Hub>,
+    auth_history: OnceLock<AuthHistory>,
     opening: Mutex<()>,
     /// The latest revision that was published. Unlike the watch hub's revision, it can be read
     /// without a lock.
@@ -43,6 +44,7 @@ impl MemberPublisher {
     pub(crate) fn new(clock: Arc<dyn Clock>, config: &ServerConfig, tuning: &Tuning) -> Self {
         MemberPublisher {
             hub: OnceLock::new(),
+            auth_history: OnceLock::new(),
             opening: Mutex::new(()),
             published: AtomicI64::new(0),
             tokens: SimpleTokens::new(config.auth_token_ttl, Arc::clone(&clock)),
@@ -62,6 +64,7 @@ impl MemberPublisher {
     /// Opens the hub at the reader's revision. Called once.
     pub(crate) fn open(&self, reader: &Reader, limits: watch::Limits) {
         let _opening_guard = self.opening.lock();
+        self.auth_history.get_or_init(|| AuthHistory::new(reader.clone()));
         let history: Arc<dyn watch::History> = Arc::new(reader.clone());
         let hub = Hub::new(history, limits);
         assert!(self.hub.set(hub).is_ok(), "the hub is opened once");
@@ -70,6 +73,10 @@ impl MemberPublisher {
     /// Returns the watch hub. The member opens it before any caller can reach this method.
     pub(crate) fn hub(&self) -> &Hub {
         self.hub.get().expect("the hub is opened before the member is handed out")
+    }
+
+    pub(crate) fn auth_history(&self) -> &AuthHistory {
+        self.auth_history.get().expect("the history begins before the hub is opened")
     }
 
     /// Returns the lease expiry state.
@@ -121,6 +128,7 @@ impl raft::Publisher for MemberPublisher {
             .iter()
             .any(|it| matches!(it.result, Ok(Response::Controls | Response::Replaced)));
         if self.tokens.apply_batch(batch) || changes_limits {
+            self.with_hub(|_| self.auth_history().record_batch(batch));
             self.auth_changed();
         }
         self.with_hub(|hub| hub.publish(&batch.events));
@@ -139,6 +147,7 @@ impl raft::Publisher for MemberPublisher {
         // The log entries that the snapshot skipped may have invalidated tokens, so drop all of
         // them.
         self.tokens.invalidate_all();
+        self.with_hub(|_| self.auth_history().record_snapshot());
         self.auth_changed();
         self.with_hub(|hub| hub.snapshot_installed(revision));
         self.batches.send_replace(());

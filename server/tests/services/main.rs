@@ -25,3 +25,4 @@ mod stale_reads;
 mod support;
 mod upkeep;
 mod watch;
+mod watch_permissions;

@@ -6,11 +6,15 @@
 
 use std::sync::{Arc, OnceLock};
 
+use proto::archive::effect::Kind;
 use proto::authpb::permission::Type;
 use proto::authpb::{Permission, Role, User};
+use proto::status::EtcdError;
 use rpds::RedBlackTreeMapSync;
 
 use super::intervals::Intervals;
+use super::{AuthCaller, Call, permit};
+use crate::leases::Leases;
 
 /// The name of the user, and of the role, that has all permissions.
 pub const ROOT: &str = "root";
@@ -113,6 +117,31 @@ impl AuthState {
     /// Returns all roles, sorted by name.
     pub fn roles(&self) -> impl Iterator<Item = &Role> {
         self.roles.values().map(|role| role.as_ref())
+    }
+
+    /// Checks that a user may watch a range in this state. An anonymous caller has an empty name.
+    pub fn permit_watch(
+        &self,
+        username: &str,
+        key: &[u8],
+        range_end: &[u8],
+    ) -> Result<(), EtcdError> {
+        let auth_revision = if username.is_empty() { 0 } else { self.revision };
+        let caller = AuthCaller { username, auth_revision };
+        permit(self, &Leases::default(), caller, &Call::Watch { key, range_end })
+    }
+
+    /// Repeats the effect of a command on this copy. Returns false if it concerns something else.
+    pub fn replay(&mut self, effect: &Kind) -> bool {
+        match effect {
+            Kind::User(user) => self.set_user(&String::from_utf8_lossy(&user.name), user.clone()),
+            Kind::Role(role) => self.set_role(&String::from_utf8_lossy(&role.name), role.clone()),
+            Kind::DeletedUser(name) => self.remove_user(name),
+            Kind::DeletedRole(name) => self.remove_role(name),
+            Kind::Auth(status) => (self.enabled, self.revision) = (status.enabled, status.revision),
+            _ => return false,
+        }
+        true
     }
 
     pub(super) fn account(&self, name: &str) -> Option<&Account> {

@@ -23,7 +23,8 @@ use tonic::{Request, Response, Status, Streaming};
 use super::status::status;
 use super::stream_end::StreamEnd;
 use super::watch_guard::{
-    WatchGuard, WatchOwner, WatchedRange, check_on_auth_changes, go_status_text, watch_call,
+    WatchGuard, WatchOwner, WatchedRange, check_on_auth_changes, go_status_text,
+    missed_changes_status, watch_call,
 };
 use crate::member::Member;
 use crate::member::auth::Caller;
@@ -109,7 +110,7 @@ impl OpenWatch {
             // Fast path: when the same events go to many watchers, send the ready responses without
             // polling the other sources.
             if let Some(response) = self.output.next_ready() {
-                match self.filter_response(response) {
+                match self.filter_response(response)? {
                     Some(response) => return Ok(response),
                     None => continue,
                 }
@@ -123,10 +124,10 @@ impl OpenWatch {
                     Err(error) => return Err(map_client_error(error)),
                 },
                 _ = self.ticks.tick() => self.control.tick_progress(),
-                Ok(()) = self.auth_changes.changed() => self.cancel_unauthorized(),
+                Ok(()) = self.auth_changes.changed() => self.cancel_unauthorized()?,
                 response = self.output.next() => {
                     let response = response.ok_or_else(|| self.failure())?;
-                    if let Some(response) = self.filter_response(response) {
+                    if let Some(response) = self.filter_response(response)? {
                         return Ok(response);
                     }
                 }
@@ -136,28 +137,38 @@ impl OpenWatch {
 
     /// Filters a response from the hub by permission and fills in its header. Returns `None` if it
     /// must not be sent.
-    fn filter_response(&mut self, response: WatchResponse) -> Option<WatchResponse> {
+    fn filter_response(
+        &mut self,
+        response: WatchResponse,
+    ) -> Result<Option<WatchResponse>, Status> {
         // Order: a change of permissions is announced before later events are published, so this
         // check must come after the response was taken from the hub.
         if self.auth_changes.has_changed().unwrap_or(true) {
             self.auth_changes.mark_unchanged();
-            self.cancel_unauthorized();
+            self.cancel_unauthorized()?;
         }
-        let response = self.guard.lock().filter(response)?;
+        let Some(response) = self.guard.lock().filter(response) else { return Ok(None) };
         if response.created
             && self.guard.lock().has_lost_permission(self.member.reader(), response.watch_id)
         {
             self.output.cancel(response.watch_id);
         }
-        Some(self.with_header(response))
+        if response.created && self.guard.lock().may_have_missed_loss(Some(response.watch_id)) {
+            return Err(missed_changes_status());
+        }
+        Ok(Some(self.with_header(response)))
     }
 
-    /// Cancels the watches whose users have lost read permission.
-    fn cancel_unauthorized(&mut self) {
+    /// Cancels the watches whose users have lost read permission. Fails if that cannot be known.
+    fn cancel_unauthorized(&mut self) -> Result<(), Status> {
         let lost = self.guard.lock().find_unauthorized(self.member.reader());
         for id in lost {
             self.output.cancel(id);
         }
+        if self.guard.lock().may_have_missed_loss(None) {
+            return Err(missed_changes_status());
+        }
+        Ok(())
     }
 
     fn handle(&mut self, request: WatchRequest) -> Option<PendingRequest> {
@@ -231,13 +242,12 @@ async fn authorize_watch(
         return Ok(());
     }
     let identity = member.authorize(caller, watch_call(create)).await?;
+    owner.get_or_init(|| (caller.owner(identity), member.auth_cursor().into()));
     if let Some(record) = caller.record() {
         // The record outlives the request, and must not keep the connection's buffer alive.
         record.set_keys(&create.key.to_vec().into(), &create.range_end.to_vec().into());
         member.admit_watch(record).await;
     }
-    // The owner is set only here, so this cannot fail.
-    let _first = owner.set(caller.owner(identity));
     Ok(())
 }
 

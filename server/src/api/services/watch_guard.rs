@@ -1,4 +1,4 @@
-//! Checks the open watches of a stream against their users' current permissions.
+//! Checks the open watches of a stream against each state of their users' permissions.
 //!
 //! Invariants: once this member knows that a user has lost read permission, the watch sends no more
 //! events and is cancelled with etcd's error as the reason; an expired or revoked token does not
@@ -9,23 +9,25 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use proto::etcdserverpb::WatchCreateRequest;
 use proto::spliced::WatchResponse;
 use proto::status::EtcdError;
 use store::Reader;
-use store::auth::{AuthCaller, Call};
+use store::auth::{AuthState, Call, ROOT};
 use tokio::task::JoinSet;
 
 use super::status::status;
 use super::watch::NO_WATCH;
 use crate::member::Member;
+use crate::member::auth::AuthCursor;
 
 /// The smallest possible key. Compat: in a watch request, an empty key stands for this key.
 const FIRST_KEY: &[u8] = b"\0";
 
-/// The user who owns a watch, set once the watch is authorized. There is no user while
-/// authentication is off.
-pub(crate) type WatchOwner = Arc<OnceLock<Arc<str>>>;
+/// The user who owns a watch, and the position up to which its permissions have been checked. It is
+/// set once the watch is authorized. The name may be empty while authentication is off.
+pub(crate) type WatchOwner = Arc<OnceLock<(Arc<str>, Mutex<AuthCursor>)>>;
 
 /// The key range and the owner of a watch.
 pub(crate) struct WatchedRange {
@@ -48,22 +50,36 @@ impl WatchedRange {
         (WatchedRange { key, range_end, owner: Arc::clone(&owner), lost: OnceLock::new() }, owner)
     }
 
-    fn call(&self) -> Call<'_> {
-        Call::Watch { key: &self.key, range_end: &self.range_end }
+    /// Returns the error if the owner has lacked the permission at any time since the watch began.
+    pub(crate) fn permission_error(&self, reader: &Reader) -> Option<EtcdError> {
+        let check = |state: &AuthState, username: &str| {
+            if let Err(error) = state.permit_watch(username, &self.key, &self.range_end) {
+                self.lost.get_or_init(|| error);
+            }
+        };
+        match self.owner.get() {
+            Some((username, cursor)) => cursor.lock().advance(|state| check(state, username)),
+            None => check(&reader.auth(), ""),
+        }
+        self.lost.get().copied()
     }
 
-    /// Returns the error if this or an earlier check found that the owner may not watch the range.
-    pub(crate) fn permission_error(&self, reader: &Reader) -> Option<EtcdError> {
-        let error = match self.owner.get() {
-            Some(name) if !name.is_empty() => reader.permit_now(name, &self.call()).err(),
-            _ => reader.permit(AuthCaller::default(), &self.call()).err(),
-        };
-        error.map(|error| self.lost.get_or_init(|| error)).or(self.lost.get()).copied()
+    /// Returns whether a snapshot may have hidden a loss from [`Self::permission_error`]. The root
+    /// user cannot lose a permission.
+    pub(crate) fn may_have_missed_loss(&self) -> bool {
+        let owner = self.owner.get().filter(|_| self.lost.get().is_none());
+        owner.is_some_and(|(username, cursor)| **username != *ROOT && cursor.lock().has_gap())
     }
 }
 
-/// Runs `check` after each change of permissions, until the returned task is dropped. A stream
-/// cannot do that itself, because it is not polled while its client does not read.
+/// Returns the error that ends a stream which may have missed a loss. Its code makes clients resume
+/// their watches, which are then authorized again.
+pub(crate) fn missed_changes_status() -> tonic::Status {
+    tonic::Status::unavailable("the member has skipped changes of permissions: repeat the request")
+}
+
+/// Runs `check` after each change of permissions, until the returned task is dropped. This frees
+/// the old states of users and roles while a client does not read, and its stream is not polled.
 pub(crate) fn check_on_auth_changes(
     member: &Member,
     check: impl Fn(&Reader) + Send + 'static,
@@ -131,6 +147,14 @@ impl WatchGuard {
         }
         let error = self.open.get(&id).and_then(|watched| watched.permission_error(reader));
         error.is_some_and(|error| self.ending.insert(id, error).is_none())
+    }
+
+    /// Returns whether the watch with this ID, or else any watch, may have missed a loss.
+    pub(crate) fn may_have_missed_loss(&self, id: Option<i64>) -> bool {
+        match id {
+            Some(id) => self.open.get(&id).is_some_and(WatchedRange::may_have_missed_loss),
+            None => self.open.values().any(WatchedRange::may_have_missed_loss),
+        }
     }
 
     /// Tracks a response from the hub and returns it if it may be sent. For a watch that has lost

@@ -15,6 +15,7 @@ mod audit;
 mod authenticate;
 mod authorize;
 mod caller;
+mod history;
 mod passwords;
 mod tokens;
 
@@ -22,6 +23,7 @@ use std::sync::Arc;
 
 pub(crate) use audit::{AuthChange, log_failed_login};
 pub(crate) use caller::Caller;
+pub(crate) use history::{AuthCursor, AuthHistory};
 pub(crate) use tokens::SimpleTokens;
 
 use crate::config::{AuthTokenError, ServerConfig};

@@ -22,7 +22,9 @@ use tonic::{Extensions, Request, Status};
 
 use crate::api::services::status::status;
 use crate::api::services::stream_end::StreamEnd;
-use crate::api::services::watch_guard::{WatchedRange, check_on_auth_changes, watch_call};
+use crate::api::services::watch_guard::{
+    WatchedRange, check_on_auth_changes, missed_changes_status, watch_call,
+};
 use crate::api::services::{KvService, LeaseService};
 use crate::member::Member;
 use crate::member::auth::Caller;
@@ -108,7 +110,7 @@ impl OwnClient {
         let caller = self.extensions.get().cloned().unwrap_or(Caller::anonymous());
         if let Ok(identity) = self.member.authorize(&caller, watch_call(&request)).await {
             // The owner is set only here. Without an owner, the first event is rejected.
-            let _first = owner.set(caller.owner(identity));
+            let _first = owner.set((caller.owner(identity), self.member.auth_cursor().into()));
         }
         control.create(request).await;
         let watched = Arc::new(watched);
@@ -149,6 +151,9 @@ impl OwnWatch {
             if let Some(event) = self.waiting.pop_front() {
                 if let Some(rejection) = self.watched.permission_error(self.member.reader()) {
                     return Err(status(rejection));
+                }
+                if self.watched.may_have_missed_loss() {
+                    return Err(missed_changes_status());
                 }
                 return Ok(event);
             }
