@@ -18,7 +18,7 @@ impl Cluster {
     pub(super) fn campaign(&mut self, at: usize) -> Option<()> {
         let candidate = self.member(at)?.open();
         let Member { log, mut term, .. } = candidate.data;
-        log.nodes[at].filter(|node| node.votes)?;
+        log.nodes[at].filter(|node| node.votes && node.id == candidate.data.id)?;
         let mut voters = vec![at];
         for to in (0..MACHINES).filter(|to| log.nodes[*to].is_some_and(|node| node.votes)) {
             let Some(voter) = self.call(&candidate, at, to) else { continue };
@@ -95,6 +95,15 @@ impl Cluster {
         Some(())
     }
 
+    pub(super) fn send_first_entry(&mut self, at: usize, to: usize) -> Option<()> {
+        self.member(to).filter(|it| it.log.length == 0)?;
+        let leader = self.member(at).filter(|it| it.log.history == History::Original)?.open();
+        let log = self.first_log();
+        let joiner = self.call(&leader, at, to)?;
+        *joiner = Member { term: leader.data.term, log, applied: log, ..*joiner };
+        Some(())
+    }
+
     /// Returns whether the members on these machines are a quorum, and records their directories.
     fn count_quorum(&mut self, log: &Log, voters: &[usize]) -> bool {
         for voter in voters.iter().filter(|_| log.history != History::Refounded) {
@@ -122,6 +131,7 @@ impl Cluster {
         }
         let is_first_call = receiver.known_mark(*id).is_none();
         receiver.identity.check(Some(&header)).ok()?;
+        self.require(!receiver.data.applied.has_removed(*id), Violation::FormerMemberHeard);
         let member = self.member_mut(to)?;
         if is_first_call {
             member.known_peers[usize::from(*id)] = receiver.known_mark(*id).unwrap_or(0);
@@ -175,7 +185,8 @@ impl Cluster {
             self.event = Some(Event::Removed);
         } else if log.history == theirs.history {
             let knows_leader = log.nodes[leader] == theirs.nodes[leader];
-            self.require(!(is_removed && knows_leader), Violation::MissedStop);
+            let is_joining = log.ids().all(|listed| listed != *id);
+            self.require(!(is_removed && (knows_leader || is_joining)), Violation::MissedStop);
         } else if theirs.ids().all(|listed| listed != *id) {
             self.event = Some(Event::ClaimIgnored(theirs.history));
         }

@@ -34,6 +34,8 @@ pub(super) enum Action {
     Force(usize),
     Campaign(usize),
     Replicate(usize),
+    /// A new member receives only the first entry, whose membership lacks it.
+    SendFirstEntry(usize, usize),
     Add(usize, usize),
     Remove(usize, usize),
     RecordMarks(usize),
@@ -57,6 +59,7 @@ pub(super) enum Action {
 pub(super) enum Violation {
     LostEntry,
     SecondDirectory,
+    FormerMemberHeard,
     WrongStop,
     MissedStop,
     WrongRepair,
@@ -163,6 +166,7 @@ impl Cluster {
                     for other in others {
                         actions.extend([Add(at, other), Remove(at, other), GiveVote(at, other)]);
                         actions.extend([QueryRemoval(other, at), NotifySilent(at, other)]);
+                        actions.push(SendFirstEntry(at, other));
                     }
                     self.list_repair_actions(at, actions);
                 }
@@ -191,6 +195,7 @@ impl Cluster {
                 self.campaign(at)
             }
             Action::Replicate(leader) => self.replicate(leader),
+            Action::SendFirstEntry(leader, at) => self.send_first_entry(leader, at),
             Action::Add(leader, at) => {
                 spend(&mut self.bounds.additions)?;
                 self.last_id += 1;
@@ -254,12 +259,18 @@ impl Cluster {
         Some(())
     }
 
-    fn found(&mut self, at: usize) -> Option<()> {
+    /// Returns the log with which the founders start.
+    pub(super) fn first_log(&self) -> Log {
         let mut log = Log::default();
         for (node, id) in log.nodes[..self.bounds.founders].iter_mut().zip(1..) {
             *node = Some(Node { id, mark: None, votes: true });
         }
         log.push(0, 0);
+        log
+    }
+
+    fn found(&mut self, at: usize) -> Option<()> {
+        let mut log = self.first_log();
         if self.machines[at].directories > 0 {
             log.history = History::Refounded;
         }

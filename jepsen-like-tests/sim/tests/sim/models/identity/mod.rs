@@ -25,6 +25,9 @@ const SMALL: &[Bounds] = &[
     Bounds { wipes: 1, removals: 1, ..BASE },
     Bounds { wipes: 1, auto_repair: true, founders: 3, ..BASE },
     Bounds { forced_starts: 1, removals: 1, ..BASE },
+    Bounds { forced_starts: 1, additions: 1, network_changes: 0, ..BASE },
+    Bounds { removals: 2, additions: 1, network_changes: 0, ..BASE },
+    Bounds { wipes: 2, auto_repair: true, founders: 3, network_changes: 0, elections: 0, ..BASE },
 ];
 
 const LARGE: &[Bounds] = &[Bounds { wipes: 2, auto_repair: true, ..BASE }];
@@ -60,6 +63,9 @@ impl Model for IdentityModel {
             }),
             always("only one data directory votes under an ID", |_, it| {
                 it.violation != Some(Violation::SecondDirectory)
+            }),
+            always("a member accepts no call from a member that it has removed", |_, it| {
+                it.violation != Some(Violation::FormerMemberHeard)
             }),
             always("a member with data stops only if it was removed or wiped", |_, it| {
                 it.violation != Some(Violation::WrongStop)

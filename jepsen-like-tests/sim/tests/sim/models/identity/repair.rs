@@ -45,7 +45,9 @@ impl Cluster {
         let (id, marks) = match &requester.member {
             _ if has_contacts => requester.contacts?,
             // A founder that has started empty has only the first entry.
-            Some(member) if member.log.length == 1 => (0, member.open().known_marks()),
+            Some(member) if member.log.length == 1 && member.term == 0 => {
+                (0, member.open().known_marks())
+            }
             None if requester.bound_id.is_none() && log.nodes[machine].is_some() => {
                 Default::default()
             }

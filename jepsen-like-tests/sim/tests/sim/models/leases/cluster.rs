@@ -105,6 +105,8 @@ struct PendingRenewal {
     promise: Moment,
     /// The term and the round of the checkpoint that the renewal is clearing.
     clears: Option<(u64, u64)>,
+    /// The round whose clearing has been committed, until the renewal notices that.
+    cleared_round: Option<u64>,
 }
 
 impl Cluster {
@@ -138,6 +140,12 @@ impl Cluster {
     pub(super) fn deadline(&self) -> Option<Moment> {
         let Member { term, deadlines, .. } = &self.members[self.leader];
         deadlines.deadline(LEASE).filter(|_| deadlines.term() == Some(*term))
+    }
+
+    /// Returns the earliest deadline that a later leader can derive from the stored checkpoint.
+    pub(super) fn checkpointed_deadline(&self) -> Option<Moment> {
+        let remaining = self.members[self.leader].stored.remaining_ttl_s.filter(|it| *it > 0)?;
+        Some(Moment(self.now.0 + Duration::from_secs(remaining.unsigned_abs())))
     }
 
     pub(super) fn list_actions(&self, actions: &mut Vec<Action>) {
@@ -264,7 +272,12 @@ impl Cluster {
             receiver.confirmed_at = Some(self.now);
         }
         if member == self.leader || (relies && self.overlap_ends.is_some()) {
-            self.renewals.push(PendingRenewal { member, promise, clears: None });
+            self.renewals.push(PendingRenewal {
+                member,
+                promise,
+                clears: None,
+                cleared_round: None,
+            });
         }
         Some(())
     }
@@ -275,6 +288,10 @@ impl Cluster {
             if !self.commit(LeaseCommand::Checkpoint(Fence { term, index: 0 }, 0)) {
                 return None;
             }
+            renewal.cleared_round = Some(round);
+            return Some(renewal);
+        }
+        if let Some(round) = renewal.cleared_round.take() {
             self.members[renewal.member].edit().on_cleared(LEASE, round);
             self.event = Some(Event::Cleared);
             return Some(renewal);

@@ -24,6 +24,7 @@ const SMALL: &[Bounds] = &[
     Bounds { regrants: 1, ..BASE },
     Bounds { seconds: 2, handovers: 1, election_timeouts_ms: [2000, 1000], ..BASE },
     Bounds { elections: 0, quorum_losses: 1, ..BASE },
+    Bounds { seconds: 2, elections: 0, renewals: 2, handovers: 2, ..BASE },
 ];
 
 const LARGE: &[Bounds] = &[Bounds { seconds: 5, elections: 2, renewals: 2, ..BASE }];
@@ -54,9 +55,12 @@ impl Model for LeaseModel {
             always("the lease does not expire early", |_, it| {
                 it.expired_at.is_none_or(|at| at >= it.promised)
             }),
-            // This finds an early expiry that lies beyond the bound on the time.
+            // These two find an early expiry that lies beyond the bound on the time.
             always("the leader's deadline is not early", |_, it| {
                 it.deadline().is_none_or(|at| at >= it.promised)
+            }),
+            always("the stored checkpoint is not early", |_, it| {
+                it.checkpointed_deadline().is_none_or(|at| at >= it.promised)
             }),
             always("a timely renewal extends the lease at once", |_, it| {
                 it.event != Some(Event::NotExtended)
