@@ -34,8 +34,8 @@ pub(crate) struct ServerContext {
     pub(crate) member: OnceLock<Arc<Member>>,
     /// The storage of the API server, once that has started.
     pub(crate) encrypted_storage: OnceLock<EncryptedStorage>,
-    /// The storage that holds the Secrets, which may be a separate store.
-    pub(crate) secrets_storage: OnceLock<Arc<dyn Storage>>,
+    /// The cluster's store, which may have older Secrets, and any separate store for Secrets.
+    pub(crate) secret_stores: OnceLock<Vec<Arc<dyn Storage>>>,
     pub(crate) repair: watch::Sender<server::RepairProgress>,
     pub(crate) stage: watch::Sender<StartStage>,
     /// The manifests that are not applied, each with its file and the cause.

@@ -118,8 +118,8 @@ async fn start_apiserver(
         context.encrypted_storage.get_or_init(|| encrypted.clone());
         let mut others = options.other_stores.iter();
         let other = others.find(|(folders, _)| folders.iter().any(|it| it == SECRETS_FOLDER));
-        let secrets = other.map_or(&storage, |(_, other)| other);
-        context.secrets_storage.get_or_init(|| Arc::clone(secrets));
+        let stores = [&storage].into_iter().chain(other.map(|(_, other)| other));
+        context.secret_stores.get_or_init(|| stores.cloned().collect());
     }
     let server = serve::serve_connections(options, storage, connections)?;
     while timeout(PROGRESS_INTERVAL, server.ready()).await.is_err() {

@@ -81,7 +81,7 @@ pub(crate) async fn run(
         deny_list: Arc::clone(&deny_list),
         member: OnceLock::new(),
         encrypted_storage: OnceLock::new(),
-        secrets_storage: OnceLock::new(),
+        secret_stores: OnceLock::new(),
         manifest_problems: watch::Sender::default(),
         repair: watch::Sender::default(),
         stage: watch::Sender::new(StartStage::Starting),

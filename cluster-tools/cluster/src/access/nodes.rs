@@ -1,6 +1,8 @@
 //! Checks that nodes follow a rotation of the CAs, and passes the CAs to extension API servers.
 //! Also lists and removes the access of workers.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use controllers::joining::{
     CA_BUNDLE_ANNOTATION, ClusterAdmin, ClusterApi, JoinError, bundle_digest,
@@ -15,6 +17,7 @@ use crate::keys::{CaName, Keyring};
 use crate::revocation::HolderKind;
 use crate::token::NODE_TOKENS;
 
+const FLAGS_TIMEOUT: Duration = Duration::from_secs(5);
 const NODE_KEYS: &str = "/registry/minions/";
 const SECRETS: &str = "/api/v1/namespaces/kube-system/secrets";
 const TOKEN_TYPE: &str = "bootstrap.kubernetes.io/token";
@@ -60,22 +63,46 @@ async fn merge_patch(api: &ClusterApi, path: &str, patch: &Value) -> Result<()> 
     Ok(())
 }
 
-/// Returns whether `--etcd-servers-overrides` may keep a core resource in a separate store.
-fn may_be_elsewhere(local: &LocalServer, resource: &str) -> Result<bool> {
-    let flags = local.state.given.read_for(&local.state.server)?.apiserver_arg;
-    Ok(flags.iter().any(|flag| flag.contains("/*#") || flag.contains(&format!("/{resource}#"))))
+enum Purpose {
+    Listing,
+    Deletion,
+}
+
+/// Returns whether `--etcd-servers-overrides` may keep a core resource in a separate store. The
+/// configuration may have changed since the start, so it counts only if the API server is down, and
+/// never for a deletion.
+async fn may_be_elsewhere(local: &LocalServer, resource: &str, purpose: Purpose) -> bool {
+    let configured = local.state.given.read_for(&local.state.server);
+    let flags = match (read_running_flags(local).await, configured, purpose) {
+        (Ok(running), ..) => running,
+        (Err(_), Ok(configured), Purpose::Listing) => configured.apiserver_arg.join("\n"),
+        _ => return true,
+    };
+    // A core resource has no group in front of its slash.
+    ["/*#".to_owned(), format!("/{resource}#")].iter().any(|entry| {
+        flags.match_indices(entry).any(|(at, _)| !flags[..at].ends_with(char::is_alphanumeric))
+    })
+}
+
+async fn read_running_flags(local: &LocalServer) -> Result<String> {
+    let (api, request) = (connect(local).await?, Request::get("/flagz").body(Vec::new())?);
+    Ok(tokio::time::timeout(FLAGS_TIMEOUT, api.0.request_text(request)).await??)
 }
 
 /// Returns the names of all Nodes. It needs no quorum if they are in the cluster's store.
 pub(super) async fn list_names(local: &LocalServer) -> Result<Vec<String>> {
-    if may_be_elsewhere(local, "nodes")? {
+    if may_be_elsewhere(local, "nodes", Purpose::Listing).await {
         return list_matching(local, |_| true).await;
     }
     local.store().await?.list_names(NODE_KEYS, true).await
 }
 
 /// Returns the IDs of possible join tokens.
-async fn list_token_ids(local: &LocalServer, api: &ClusterApi) -> Result<Vec<String>> {
+async fn list_token_ids(
+    local: &LocalServer,
+    api: &ClusterApi,
+    purpose: Purpose,
+) -> Result<Vec<String>> {
     let mut ids = match api.get(&format!("{SECRETS}?fieldSelector=type%3D{TOKEN_TYPE}")).await {
         Ok(list) => {
             let secrets = list["items"].as_array().into_iter().flatten();
@@ -84,7 +111,7 @@ async fn list_token_ids(local: &LocalServer, api: &ClusterApi) -> Result<Vec<Str
         }
         // One unreadable Secret fails the list. The store still has all names.
         Err(error) => {
-            ensure!(!may_be_elsewhere(local, "secrets")?, error);
+            ensure!(!may_be_elsewhere(local, "secrets", purpose).await, error);
             local.store().await?.list_names(NODE_TOKENS, false).await?
         }
     };
@@ -107,7 +134,7 @@ async fn find_join_token(api: &ClusterApi, id: &str) -> Result<Option<Value>> {
 pub(super) async fn delete_join_tokens(local: &LocalServer) -> Result<()> {
     let api = connect(local).await?;
     let mut outcome = Ok(());
-    for id in list_token_ids(local, &api).await? {
+    for id in list_token_ids(local, &api, Purpose::Deletion).await? {
         let deleted = match find_join_token(&api, &id).await {
             Ok(Some(_)) => {
                 api.delete(&format!("{SECRETS}/bootstrap-token-{id}")).await.map_err(Into::into)
@@ -125,7 +152,7 @@ pub(super) async fn list_join_tokens(
 ) -> Result<Vec<(String, Option<Timestamp>)>> {
     let api = connect(local).await?;
     let mut tokens = Vec::new();
-    for id in list_token_ids(local, &api).await? {
+    for id in list_token_ids(local, &api, Purpose::Listing).await? {
         let Some(secret) = find_join_token(&api, &id).await? else { continue };
         let end = secret.pointer("/data/expiration").and_then(|encoded| {
             String::from_utf8(go_text::base64::decode(encoded.as_str()?).ok()?)

@@ -22,6 +22,8 @@ pub(super) const REWRITE_CALL: &str = "v1/rewrite-secrets";
 const PAGE_SECRETS: usize = 16;
 /// The record that marks that the Secrets of an adopted control plane have been rewritten.
 const ADOPTED_RECORD: &str = "adopted-secrets";
+/// kubectl would delete the Secret of the same name that is in use.
+const LEFTOVER_ADVICE: &str = "this is an unused copy in the cluster's store, so delete it with `engram ctl del`, not kubectl";
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]
@@ -57,23 +59,42 @@ pub(super) async fn rewrite_page(
     context: &ServerContext,
     start: Option<String>,
 ) -> Result<RewrittenPage> {
-    let storage = context.secrets_storage.get().context("the server has no API server")?.as_ref();
-    let (start, revision) = (start.as_deref(), Revision::NONE);
+    let mut all = RewrittenPage { stale: 0, next: None };
+    let stores = context.secret_stores.get().context("the server has no API server")?;
+    for (index, storage) in stores.iter().enumerate() {
+        let advice =
+            if index + 1 < stores.len() { LEFTOVER_ADVICE } else { "restore or delete it" };
+        let page = rewrite_page_in(storage.as_ref(), start.as_deref(), advice).await?;
+        all.stale += page.stale;
+        // The stores share one position, so it must not pass the store that is behind.
+        all.next = all.next.into_iter().chain(page.next).min();
+    }
+    Ok(all)
+}
+
+async fn rewrite_page_in(
+    storage: &dyn Storage,
+    start: Option<&str>,
+    advice: &str,
+) -> Result<RewrittenPage> {
+    let revision = Revision::NONE;
     let page = storage
         .page(PageRequest { prefix: SECRETS_FOLDER, start, limit: PAGE_SECRETS, revision })
         .await?;
     let next = page.items.last().filter(|_| page.more).map(|last| format!("{}\0", last.key));
     let outcomes =
-        try_join_all(page.items.into_iter().map(|it| rewrite_if_stale(storage, it))).await?;
+        try_join_all(page.items.into_iter().map(|it| rewrite_if_stale(storage, it, advice)))
+            .await?;
     Ok(RewrittenPage { stale: outcomes.into_iter().filter(|was_stale| *was_stale).count(), next })
 }
 
-async fn rewrite_if_stale(storage: &dyn Storage, secret: StoredValue) -> Result<bool> {
+async fn rewrite_if_stale(
+    storage: &dyn Storage,
+    secret: StoredValue,
+    advice: &str,
+) -> Result<bool> {
     if let Some(fault) = secret.decryption_fault() {
-        return reject(format!(
-            "cannot decrypt /registry{}: {fault}; restore or delete it",
-            secret.key
-        ));
+        return reject(format!("cannot decrypt /registry{}: {fault}; {advice}", secret.key));
     }
     let is_stale = storage.is_stale(&secret.key).await?;
     if is_stale {

@@ -226,7 +226,7 @@ async fn revoked_worker_loses_its_certificate_its_pods_tokens_and_its_name() {
 #[tokio::test]
 async fn join_tokens_are_revoked_although_another_secret_is_damaged() {
     let (_folder, other) = new_member("").await;
-    let flag = format!("--etcd-servers-overrides=/events#http://127.0.0.1:{}", other.port);
+    let flag = format!("--etcd-servers-overrides=apps/*#http://127.0.0.1:{}", other.port);
     let [server] = start_cluster(&format!("--apiserver-arg={flag}")).await;
     let admin = open_admin(&server).await;
     let joiner = create_joiner(&server).await;
@@ -265,6 +265,47 @@ async fn secrets_in_a_separate_store_are_encrypted_with_a_new_key() {
     let list = open_admin(&server).await.api.get("/api/v1/secrets").await.expect("a list");
     let count = list["items"].as_array().map_or(0, Vec::len);
     assert!(count > 0 && report.contains(&format!("Secrets rewritten: {count}.")), "{report}");
+}
+
+#[tokio::test]
+async fn secrets_that_an_override_left_behind_are_encrypted_with_a_new_key() {
+    let (_folder, other) = new_member("").await;
+    let flag = format!("etcd-servers-overrides=/secrets#http://127.0.0.1:{}", other.port);
+    let mut server = TestServer::new("s1");
+    // Each store has more than a page, and their keys do not overlap.
+    for (prefix, flag) in [("old", "v=0"), ("new", &flag)] {
+        server.start(&format!("init {} --apiserver-arg={flag}", server.flags())).await;
+        let api = open_admin(&server).await.api;
+        for index in 0..20 {
+            let secret = json!({"metadata": {"name": format!("{prefix}-{index}")}});
+            api.create("/api/v1/namespaces/default/secrets", &secret).await.expect("a Secret");
+        }
+        if prefix == "old" {
+            server.stop().await;
+        }
+    }
+    let left = server.ctl("get /registry/secrets/ --prefix --keys-only").await;
+    let list = open_admin(&server).await.api.get("/api/v1/secrets").await.expect("a list");
+    let count = left.matches("/registry/").count() + list["items"].as_array().map_or(0, Vec::len);
+    let report = server.ok("rotate encryption-key --yes").await;
+    assert!(count >= 40 && report.contains(&format!("Secrets rewritten: {count}.")), "{report}");
+}
+
+#[tokio::test]
+async fn workers_are_revoked_although_the_configuration_file_has_changed_or_is_broken() {
+    let (_folder, other) = new_member("").await;
+    let flag = format!("etcd-servers-overrides=/nodes#http://127.0.0.1:{}", other.port);
+    let mut server = TestServer::new("s1");
+    write(&server, "c.yaml", &format!("apiserver-arg: [{flag:?}]"));
+    server.start(&format!("init --config c.yaml {}", server.flags())).await;
+    let api = open_admin(&server).await.api;
+    for (name, text) in [("v", "apiserver-arg: [v=0]"), ("w", "apiserver-arg: [")] {
+        write(&server, "c.yaml", text);
+        api.create("/api/v1/nodes", &json!({"metadata": {"name": name}})).await.expect("a Node");
+        assert!(server.ok("access").await.contains("its Node"));
+        server.ok(&format!("revoke worker {name} --yes")).await;
+        assert!(api.node(name).await.expect("a response").is_none());
+    }
 }
 
 #[tokio::test]
