@@ -3,9 +3,12 @@
 use pb::watch_request::RequestUnion;
 use proto::authpb::UserAddOptions;
 use proto::etcdserverpb as pb;
+use proto::v3lockpb::{LockRequest, UnlockRequest};
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::kv_client::KvClient;
+use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::watch_client::WatchClient;
+use services::v3lockpb::lock_client::LockClient;
 use tonic::{Code, Streaming};
 
 use crate::paused::{PausedCluster, pass_ms};
@@ -141,4 +144,27 @@ async fn a_snapshot_with_one_change_cancels_only_the_watch_that_lost_its_permiss
     catch_up_from_snapshot(&cluster).await;
     expect_denial(ann).await;
     expect_event(bob).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_gets_its_lock_after_a_snapshot_with_several_changes_of_permissions() {
+    let cluster = start("--snapshot-count 1").await;
+    let service = |member| cluster.service(member).as_user("bob");
+    let lock = async |member, lease| {
+        let request = pb::LeaseGrantRequest { id: lease, ttl: 100_000 };
+        LeaseClient::new(service(member)).lease_grant(request).await.expect("granted");
+        let request = LockRequest { name: "lock".into(), lease };
+        LockClient::new(service(member)).lock(request).await.expect("locked").into_inner().key
+    };
+    let key = lock(0, 1).await;
+    let release = async {
+        pass_ms(500).await;
+        cluster.isolate(FOLLOWER);
+        revoke(&cluster, "ann").await;
+        grant(&cluster, "ann").await;
+        catch_up_from_snapshot(&cluster).await;
+        pass_ms(5000).await;
+        LockClient::new(service(0)).unlock(UnlockRequest { key }).await.expect("unlocked");
+    };
+    assert_eq!(tokio::join!(lock(FOLLOWER, 2), release).0, "lock/2");
 }

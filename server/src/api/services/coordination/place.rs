@@ -163,10 +163,12 @@ impl QueuePlace {
             let found = client.first(before).await?;
             let Some(ahead) = found.first else { break };
             let mut watch = client.watch(ahead.key, Bytes::new(), found.header.revision + 1).await;
-            // The queue is read again after any event, and after a compaction that may hide one.
-            match watch.next().await {
-                Err(error) if error.code() != Code::OutOfRange => return Err(error),
-                _ => {}
+            // The queue is read again after any event, after a compaction that may hide one, and
+            // after skipped changes of permissions, because that read is authorized again.
+            if let Err(error) = watch.next().await
+                && !matches!(error.code(), Code::OutOfRange | Code::Unavailable)
+            {
+                return Err(error);
             }
         }
         // The key may have been deleted, and may have been created again at the end of the queue.
