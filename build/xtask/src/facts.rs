@@ -15,11 +15,15 @@ const FACTS: [(&str, &[&str]); 2] = [
     ("objects/schema/facts/roles-1.37", &["roles"]),
 ];
 
-/// Returns whether the generator, which pins the modules that it reads, has uncommitted changes.
+/// Returns whether the generator, which pins the modules that it reads, is newer than the facts.
 pub(crate) fn has_edited_generator(root: &Path) -> bool {
-    let mut git = Command::new("git");
-    let status = git.args(["status", "--porcelain", GENERATOR]).current_dir(root).output();
-    status.is_ok_and(|status| !status.stdout.is_empty())
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git").args(arguments).current_dir(root).output();
+        output.map(|it| it.stdout).unwrap_or_default()
+    };
+    let last_of_facts = ["log", "-1", "--format=%H", "--", FACTS[0].0, FACTS[1].0];
+    !git(&["status", "--porcelain", GENERATOR]).is_empty()
+        || git(&last_of_facts) != git(&[&last_of_facts[..], &[GENERATOR]].concat())
 }
 
 /// Runs the generator for each fact file, and writes its output if it succeeds.
