@@ -44,7 +44,7 @@ fi
 
 if [ "$profile" = dev ]; then
   [ "${1:-}" != --suites ] || build+=(--bin engram-harness --bin engram-kubernetes)
-  # Naming one small test gives every crate the features that it has in `cargo test`, so both share their output.
+  # Naming one small test gives every dependency the features that it has in `cargo test`, so both share their output.
   cargo build "${build[@]}" --workspace --test wire --bin engram
 elif [ "${1:-}" = --suites ]; then
   cargo build "${build[@]}" --package engram-harness --package engram-kubernetes-harness --bins

@@ -10,4 +10,5 @@ build/fetch.sh nextest
 export NEXTEST_TEST_THREADS=${NEXTEST_TEST_THREADS:-$(($(nproc) + 4))}
 # nextest reports on standard error, and xtask counts tests on standard output.
 [ "${1:?usage: build/nextest.sh run|list [ARGUMENTS...]}" != run ] || exec 2>&1
-exec "$ENGRAM_CACHE/tools/bin/cargo-nextest" nextest "$1" --config-file build/nextest.toml --workspace --tests --locked "${@:2}"
+exec build/linted.sh "$ENGRAM_CACHE/tools/bin/cargo-nextest" nextest "$1" \
+  --config-file build/nextest.toml --workspace --tests --locked "${@:2}"

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the links and the markup of documentation comments. Called through build/ready.sh.
 set -euo pipefail
-# With --examples, dependencies get the features that they have for clippy, so cargo does not check them again.
+# With --examples, macros and build scripts get the features that they have for the tests, so cargo does not build them again.
 # The programs that have no library of their name must then be listed.
 RUSTDOCFLAGS='-D warnings' cargo doc --workspace --no-deps --locked --quiet --lib --examples \
   --bin engram --bin engram-kubernetes --bin xtask

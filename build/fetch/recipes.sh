@@ -337,7 +337,7 @@ get_ecosystem() {
   # shellcheck source=build/env.sh
   . build/env.sh
   # With the features of the whole workspace, cargo reuses the crates that it compiled for the tests.
-  cargo build --locked --workspace --example kube_operator
+  build/linted.sh cargo build --locked --workspace --example kube_operator
   cp "$ENGRAM_TARGET_DIR/debug/examples/kube_operator" "$home/bin/kube-operator"
   provides "$home"/bin/{helm,runtime-operator,openapi-check,cert-manager-webhook,kube-operator}
 }

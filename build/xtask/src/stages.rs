@@ -26,7 +26,7 @@ use needs::{Availability, Provider};
 use progress::Progress;
 use report::StageReport;
 use rotation::{LastPasses, TimeBudget};
-use run::{Stage, StageOutcome, run_program};
+use run::{LINTED, Stage, StageOutcome, run_program};
 use suite::Suite;
 use suites::SUITES;
 
@@ -61,11 +61,8 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
     if !checks::source(root, &mut report) {
         return Ok(report.print());
     }
-    let is_built = report.check("build", || {
-        let tests = ["build", "--workspace", "--tests", "--bin", "engram", "--locked"];
-        Ok(run_program(root, "cargo", &tests)? && build_suites(root, "dev")?)
-    });
-    if is_built {
+    let programs = ["build/binary.sh", "dev", "--suites"];
+    if report.check("programs", || run::step(root, LINTED, &programs)) {
         report.add(GENERATED.name, GENERATED.run(root, &mut provider));
     }
     if report.has_failed() {
@@ -75,7 +72,7 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
     println!("waiting for the third-party programs");
     prefetch.wait().context("waiting for build/fetch.sh")?;
     report.add(ALL.name, ALL.run(root, &mut provider));
-    let documentation = cargo_tests::documentation_stage();
+    let documentation = cargo_tests::documentation_stage(root);
     report.add(documentation.name, run::run_counted(root, &documentation));
     let (mut paired, mut alone, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
     for suite in SUITES {
@@ -133,7 +130,7 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
         if !checks::source(root, &mut report) {
             return Ok(report.print());
         }
-        let documentation = cargo_tests::documentation_stage();
+        let documentation = cargo_tests::documentation_stage(root);
         report.add(documentation.name, run::run_counted(root, &documentation));
     }
     if report.check("build", || build_suites(root, "quick")) {
@@ -156,6 +153,7 @@ pub(crate) fn long(root: &Path, arguments: &[String]) -> Result<bool> {
     }
     let has_passed = report.print();
     if has_passed {
+        ensure!(report.has_run_any(&names), "this machine could run none of these suites");
         progress.forget(&names)?;
     }
     Ok(has_passed)
@@ -220,10 +218,12 @@ fn target(root: &Path) -> PathBuf {
 pub(crate) fn fix(root: &Path) -> Result<bool> {
     let clippy =
         ["clippy", "--workspace", "--all-targets", "--fix", "--allow-dirty", "--allow-staged"];
-    let linted = run_program(root, "cargo", &clippy)?;
-    let formatted = run_program(root, "cargo", &["fmt", "--all"])?;
-    // Order: the source is final before `generate` builds it, so that the tests reuse that build.
-    Ok(wrap(root, &[])? && generate(root)? && linted && formatted)
+    let format = || anyhow::Ok(run_program(root, "cargo", &["fmt", "--all"])? && wrap(root, &[])?);
+    // Order: the source is formatted before it is built, so that the tests reuse that build. The
+    // fixes of clippy take another pass, which only code with warnings needs.
+    let is_clean =
+        format()? && run::step(root, LINTED, &["cargo", "build", "--workspace", "--all-targets"])?;
+    Ok((is_clean || (run_program(root, "cargo", &clippy)? && format()?)) && generate(root)?)
 }
 
 /// Regenerates the generated files.
@@ -234,8 +234,8 @@ pub(crate) fn generate(root: &Path) -> Result<bool> {
     for page in crate::tidy::documents::write(root)? {
         println!("wrote {page}");
     }
-    let tests = ["test", "--workspace", "--tests", "--quiet", "--no-fail-fast", "generated_page_"];
-    run::run_with_env(root, "cargo", &tests, "ENGRAM_WRITE_PAGES", "1")
+    let nextest = root.join(cargo_tests::NEXTEST).display().to_string();
+    run::run_with_env(root, &nextest, &["run", "generated_page_"], "ENGRAM_WRITE_PAGES", "1")
 }
 
 /// Wraps the comments that are too wide, in a folder or everywhere.

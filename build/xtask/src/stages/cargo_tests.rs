@@ -13,7 +13,7 @@ use super::needs::{Availability, Provider};
 use super::run::{self, Stage, StageOutcome};
 
 /// The script that runs nextest on the workspace.
-const NEXTEST: &str = "build/nextest.sh";
+pub(super) const NEXTEST: &str = "build/nextest.sh";
 const TIME_LIMIT: Duration = Duration::from_mins(45);
 
 /// A set of tests with its own row in the report.
@@ -94,9 +94,10 @@ impl TestGroup {
 }
 
 /// Returns the stage for the examples in documentation comments, which nextest does not run.
-pub(crate) fn documentation_stage() -> Stage {
-    let arguments = ["test", "--workspace", "--locked", "--no-fail-fast", "--doc", "--quiet"];
-    let mut stage = Stage::new("documentation tests", Path::new("cargo"), &arguments);
+pub(crate) fn documentation_stage(root: &Path) -> Stage {
+    let arguments =
+        ["cargo", "test", "--workspace", "--locked", "--no-fail-fast", "--doc", "--quiet"];
+    let mut stage = Stage::new("documentation tests", &root.join(run::LINTED), &arguments);
     stage.limit = TIME_LIMIT;
     stage
 }

@@ -49,6 +49,11 @@ impl StageReport {
         self.rows.iter().map(|(_, outcome)| outcome.not_run.len()).sum()
     }
 
+    /// Returns whether one of the named stages has passed a test.
+    pub(crate) fn has_run_any(&self, names: &[&str]) -> bool {
+        self.rows.iter().any(|(name, outcome)| names.contains(name) && outcome.count.passed > 0)
+    }
+
     /// Prints the table, and returns whether nothing failed.
     pub(crate) fn print(&self) -> bool {
         print!("{}", self.render(self.started.elapsed()));
@@ -95,6 +100,16 @@ impl StageReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_build_and_skipped_suites_do_not_count_as_a_run() {
+        let mut report = StageReport::start();
+        report.check("build", || Ok(true));
+        report.add("a", Ok(StageOutcome::not_run("it needs root".to_owned())));
+        assert!(!report.has_run_any(&["a", "b"]));
+        report.check("b", || Ok(true));
+        assert!(report.has_run_any(&["a", "b"]));
+    }
 
     #[test]
     fn report_lists_skipped_tests_with_their_reasons() {

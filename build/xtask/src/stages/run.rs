@@ -15,6 +15,8 @@ use anyhow::{Context, Result, ensure};
 
 use super::count::{Count, not_run_reason, parse_count};
 
+/// The script under which cargo builds for the tests.
+pub(super) const LINTED: &str = "build/linted.sh";
 /// The report repeats at most this many lines of a stage that failed.
 const FAILURES_MAX: usize = 8;
 /// How long to wait for more output once a stage's program has exited.

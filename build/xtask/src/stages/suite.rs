@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::run::{Stage, run_program, run_with_env};
+use super::run::{LINTED, Stage, run_with_env, step};
 use super::{Tier, target};
 
 /// The program that runs a suite.
@@ -142,8 +142,9 @@ impl Runner {
             Self::Xtask => std::env::current_exe().context("finding xtask itself"),
             Self::TestBuild(name) => {
                 // With the features of `cargo test`, cargo reuses what it compiled for the tests.
-                let build = ["build", "-q", "--locked", "--workspace", "--tests", "--bin", name];
-                ensure!(run_program(root, "cargo", &build)?, "{name} did not build");
+                let build =
+                    ["cargo", "build", "-q", "--locked", "--workspace", "--tests", "--bin", name];
+                ensure!(step(root, LINTED, &build)?, "{name} did not build");
                 Ok(target(root).join("debug").join(name))
             }
         }

@@ -94,7 +94,7 @@ pub(crate) const SUITES: &[Suite] = &[
     script(
         "models",
         5,
-        "ENGRAM_MODEL_BOUNDS=large cargo test --locked --workspace --test sim models::",
+        "ENGRAM_MODEL_BOUNDS=large build/linted.sh cargo test --workspace --test sim models::",
     ),
     // Builds the simulation once more, from a copy of the source.
     Suite::new("planted bugs", 30, Runner::Xtask, "planted"),
