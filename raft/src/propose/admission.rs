@@ -68,8 +68,8 @@ impl Admission {
         self.counts.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// Admits a command of `bytes` bytes. Urgent commands (lease revokes) are admitted above the
-    /// limit, so that leases expire even if clients keep the queue full.
+    /// Admits a command of `bytes` bytes. Urgent commands are admitted above the limit, so that
+    /// leases expire and repairs finish even if clients keep the queue full.
     ///
     /// *Errors*: [`ProposeError::TooLarge`], [`ProposeError::TooManyRequests`].
     pub(crate) fn admit(&self, bytes: usize, urgent: bool) -> Result<Permit, ProposeError> {

@@ -9,7 +9,7 @@
 //! waiter is notified), or unknown. A command is written in the term it is bound to, or not at all.
 //! Lease revokes go first, because a full queue must not keep leases alive.
 //!
-//! Must not know: the contents of commands, except which are revokes.
+//! Must not know: the contents of commands, except which a full queue must admit.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +19,8 @@ use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use parking_lot::Mutex;
 use prost::Message as _;
+use proto::etcdserverpb::AlarmType;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use raft_proto::log::{Batch, Command, command};
 use store::Reader;
 use tokio::sync::Notify;
@@ -111,7 +113,7 @@ impl Batcher {
         }
         let urgent = matches!(command.request, Some(command::Request::LeaseRevoke(_)));
         let bytes = command.encoded_len();
-        let permit = self.shared.admission.admit(bytes, urgent)?;
+        let permit = self.shared.admission.admit(bytes, urgent || is_upkeep(&command))?;
         let queued = QueuedCommand { command, term, bytes, permit };
         let mut queue = self.shared.queue.lock();
         if urgent {
@@ -244,6 +246,20 @@ impl Queue {
 
     fn take_all(&mut self) -> Vec<QueuedCommand> {
         self.urgent.drain(..).chain(self.ordinary.drain(..)).collect()
+    }
+}
+
+/// Returns whether a command reports or repairs damage. The leader retries these few commands at
+/// fixed intervals, so it could find the queue full every time.
+fn is_upkeep(command: &Command) -> bool {
+    match &command.request {
+        Some(command::Request::Repair(_) | command::Request::StateMachineVersion(_)) => true,
+        Some(command::Request::Alarm(request)) => match request.action() {
+            AlarmAction::Activate => request.alarm() == AlarmType::Corrupt,
+            AlarmAction::Deactivate => true,
+            AlarmAction::Get => false,
+        },
+        _ => false,
     }
 }
 

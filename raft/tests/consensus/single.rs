@@ -3,8 +3,13 @@
 
 use std::time::Duration;
 
-use engram_raft::DiskBudget;
 use engram_raft::log::LogFiles as _;
+use engram_raft::{DiskBudget, ProposeError};
+use proto::admin::Repair;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmRequest, AlarmType};
+use raft_proto::log::Command;
+use raft_proto::log::command::Request;
 
 use crate::cluster::{TestCluster, eventually, sleep_virtual};
 
@@ -180,4 +185,23 @@ async fn start_keeps_the_second_file_of_the_log() {
         let names = cluster.nodes[0].files.list().expect("a list");
         assert_eq!(names.iter().filter(|it| it.starts_with("spare-")).count(), 1, "{names:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_queue_admits_the_commands_that_report_and_repair_damage() {
+    let cluster = TestCluster::settled(1).await;
+    cluster.consensus(0).set_pending_limits(0, 0);
+    let alarm = |action: AlarmAction, alarm: AlarmType| {
+        Request::Alarm(AlarmRequest { action: action.into(), member_id: 1, alarm: alarm.into() })
+    };
+    for (request, error) in [
+        (Request::Repair(Repair::default()), None),
+        (alarm(AlarmAction::Activate, AlarmType::Corrupt), None),
+        (alarm(AlarmAction::Deactivate, AlarmType::Corrupt), None),
+        (alarm(AlarmAction::Activate, AlarmType::Nospace), Some(ProposeError::TooManyRequests)),
+    ] {
+        let command = Command { header: None, request: Some(request.clone()) };
+        assert_eq!(cluster.consensus(0).propose(command).await.err(), error, "{request:?}");
+    }
+    assert_eq!(cluster.put(0, "key", "value").await, Err(ProposeError::TooManyRequests));
 }
