@@ -124,3 +124,28 @@ async fn the_followers_serve_again_when_only_their_forwarded_writes_get_lost() {
     sleep_virtual(15 * ELECTION).await;
     assert_serving(&cluster, &followers).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_falls_silent_repeatedly_is_replaced_whatever_timeouts_were_drawn() {
+    let mut cluster = TestCluster::new(3);
+    // This member's lease outlasts the isolation, so the test alone decides when it is silent.
+    cluster.nodes[0].config.timing.election_ms = 3_000;
+    cluster.start_all().await;
+    // With only one candidate, about every second round draws a timeout that outlasts the silence.
+    cluster.consensus(2).set_unfit_to_lead(true);
+    for round in 0..10 {
+        sleep_virtual(3 * ELECTION).await;
+        let leader = cluster.leader().await;
+        if leader != 0 {
+            cluster.consensus(leader).transfer_leader(Some(cluster.nodes[0].id)).await.unwrap();
+        }
+        for _ in 0..2 {
+            sleep_virtual(2 * ELECTION).await;
+            cluster.isolate(0);
+            sleep_virtual(Duration::from_millis(1_420)).await;
+            cluster.network.restore_all_links();
+        }
+        sleep_virtual(ELECTION).await;
+        assert_ne!(cluster.leader().await, 0, "round {round}");
+    }
+}

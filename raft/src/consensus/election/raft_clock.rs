@@ -102,6 +102,7 @@ pub(crate) async fn campaign(core: Arc<Core>) {
     let mut heard = Instant::now();
     // The vote for which the wait was drawn. It is `None` during the shortened first wait.
     let (mut wait, mut drawn_for) = (waits.first(), None);
+    let mut leadership = core.leadership_changes.clone();
     loop {
         let needed = tokio::select! {
             biased;
@@ -122,8 +123,13 @@ pub(crate) async fn campaign(core: Arc<Core>) {
             // The shortened first wait ends with a vote for another member. A long wait is kept
             // during an election, which helps on slow disks, but not for the next failover.
             let needs_draw = drawn_for.is_none_or(|earlier| vote.committed && earlier != vote);
+            let has_lost_leader = leadership.borrow_and_update().has_changed();
             if needs_draw && vote.leader_id.voted_for != own {
                 (wait, drawn_for) = (waits.next(), Some(vote));
+            } else if follows && has_lost_leader {
+                // The same leader is back. If it hears no one, it pauses again and again for four
+                // of its own election timeouts, and this wait could outlast every pause.
+                wait = waits.shorten(wait);
             }
             heard = Instant::now() - silence;
             continue;
@@ -189,6 +195,12 @@ impl ElectionWaits {
         let drawn = self.next();
         let Timing { election_ms, heartbeat_ms } = self.timing;
         drawn - Duration::from_millis(election_ms.saturating_sub(heartbeat_ms))
+    }
+
+    /// Maps a drawn timeout into the first quarter of the range.
+    fn shorten(&self, drawn: Duration) -> Duration {
+        let election_ms = self.timing.election_ms;
+        Duration::from_millis(election_ms + drawn.as_millis() as u64 % election_ms.div_ceil(4))
     }
 
     fn next(&mut self) -> Duration {
