@@ -10,6 +10,7 @@
 mod gates;
 mod wire;
 
+use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -362,6 +363,19 @@ pub(crate) fn member_at(url: &str) -> usize {
     member.expect("members know only each other's addresses")
 }
 
+/// Encodes a response without a member's measurements of itself, which the seed does not decide.
+fn encode_for_trace<T: Message + 'static>(response: &T) -> Vec<u8> {
+    let any: &dyn Any = response;
+    let Some(mut hello) = any.downcast_ref::<peer::HelloResponse>().cloned() else {
+        return response.encode_to_vec();
+    };
+    if let Some(report) = &mut hello.report {
+        report.load = None;
+        report.overview = None;
+    }
+    hello.encode_to_vec()
+}
+
 /// Lists a link once for each of its faults, so that it works only when all of them have ended.
 fn count_fault(links: &mut Vec<(usize, usize)>, link: (usize, usize), begins: bool) {
     if begins {
@@ -474,7 +488,7 @@ impl Link {
         });
     }
 
-    async fn bring_back<T: Message>(
+    async fn bring_back<T: Message + 'static>(
         &self,
         number: u64,
         name: &str,
@@ -493,7 +507,7 @@ impl Link {
             return Err(PeerError::NoResponse("the response was lost".to_owned()));
         }
         match &response {
-            Ok(message) => self.shared.note(number, to, from, name, &message.encode_to_vec()),
+            Ok(message) => self.shared.note(number, to, from, name, &encode_for_trace(message)),
             Err(error) => {
                 self.shared.world.note(format_args!("n{number} m{to}>m{from} {name} {error}"));
             }
