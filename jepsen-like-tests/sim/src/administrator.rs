@@ -28,15 +28,6 @@ use crate::prohibitions::STRANGERS_KEY;
 use crate::requests;
 use crate::schedule::SimService;
 
-/// Returns the highest auth revision at which a member has authentication enabled, or 0. Disabling
-/// raises the revision, so a later linearizable read that sees no higher one needs a permission.
-pub(crate) fn enabled_auth_revision(cluster: &SimCluster) -> u64 {
-    let processes = (0..cluster.size()).filter_map(|member| cluster.process(member));
-    let enabled =
-        processes.filter(|it| it.reader().auth_enabled() && !it.observer.is_disregarded());
-    enabled.map(|process| process.reader().auth_revision()).max().unwrap_or(0)
-}
-
 /// Creates the clients' users, if the run has authentication. Under faults, these many steps would
 /// take most of the run.
 pub(crate) async fn create_users(cluster: &Arc<SimCluster>) {
@@ -133,15 +124,13 @@ async fn intrude(mut operator: OperatorClient, pause: Pause) {
     while !pause.is_on() {
         clock::pass(operator.dice.millis(20, 600)).await;
         if operator.dice.chance(500) {
-            let enabled = enabled_auth_revision(&operator.cluster);
+            let sent_at = operator.cluster.world.ledger.lock().newest_index();
             let response = operator.call("read of a stranger", |process| {
-                let (mut client, reader) = (process.kv_of_stranger(), process.reader().clone());
-                async move {
-                    let response = client.range(requests::range(STRANGERS_KEY)).await?;
-                    Ok(response.map(|_| reader.auth_revision()))
-                }
+                let mut client = process.kv_of_stranger();
+                async move { client.range(requests::range(STRANGERS_KEY)).await }
             });
-            if matches!(response.await, Some(Ok(revision)) if enabled > 0 && revision <= enabled) {
+            let succeeded = matches!(response.await, Some(Ok(_)));
+            if succeeded && operator.cluster.world.ledger.lock().has_auth_since(sent_at) {
                 operator
                     .cluster
                     .world

@@ -19,12 +19,12 @@ mod watch_streams;
 mod writer;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use checkers::history::Operation;
 use parking_lot::Mutex;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
+use tokio::sync::watch as channel;
 
 use crate::cluster::{ROOT, SimCluster, WORKER};
 use crate::features::Feature;
@@ -44,24 +44,31 @@ const EXTRA_KEY_CLIENTS: usize = 8;
 /// The state shared by the clients of a run.
 pub(crate) struct SimLoad {
     cluster: Arc<SimCluster>,
-    stopped: AtomicBool,
+    phase: channel::Sender<LoadPhase>,
     operations: Mutex<Vec<Operation>>,
     /// The values of writes that were definitely rejected, which must never be observed.
     rejected: Mutex<Vec<String>>,
+}
+
+/// Whether the clients start further operations.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LoadPhase {
+    Running,
+    Paused,
+    Stopped,
 }
 
 impl SimLoad {
     pub(crate) fn new(cluster: &Arc<SimCluster>) -> Arc<Self> {
         Arc::new(Self {
             cluster: Arc::clone(cluster),
-            stopped: AtomicBool::new(false),
+            phase: channel::Sender::new(LoadPhase::Running),
             operations: Mutex::default(),
             rejected: Mutex::default(),
         })
     }
 
-    /// Runs the clients until [`SimLoad::stop`] is called. Each client then finishes its current
-    /// operation.
+    /// Runs the clients until the load is stopped, and each client has finished its operation.
     pub(crate) async fn run(self: Arc<Self>, plan: SimPlan) {
         let has = |feature| self.cluster.world.has(feature);
         let connect = |name: &str, user| RpcClient::new(&self.cluster, name, user);
@@ -97,8 +104,8 @@ impl SimLoad {
         }
     }
 
-    pub(crate) fn stop(&self) {
-        self.stopped.store(true, Ordering::Relaxed);
+    pub(crate) fn enter(&self, phase: LoadPhase) {
+        self.phase.send_replace(phase);
     }
 
     /// Returns the recorded operations. Call it after all clients have finished.
@@ -111,8 +118,11 @@ impl SimLoad {
         self.rejected.lock().clone()
     }
 
-    fn goes_on(&self) -> bool {
-        !self.stopped.load(Ordering::Relaxed)
+    /// Waits while the load is paused, and returns false once it is stopped.
+    async fn goes_on(&self) -> bool {
+        let mut phases = self.phase.subscribe();
+        let phase = phases.wait_for(|phase| *phase != LoadPhase::Paused).await;
+        phase.is_ok_and(|phase| *phase == LoadPhase::Running)
     }
 
     /// Sends a request whose values are unique, and records them if it certainly had no effect.

@@ -88,11 +88,11 @@ impl Disks {
             let was_held =
                 disk.former_logs.lock().iter().any(|it| holds(it, log_id).unwrap_or(false));
             holders += usize::from(held || was_held);
-            if holders > voters.saturating_sub(1) / 2 {
-                return Ok(());
-            }
         }
-        bail!("entry {log_id} was applied but is durable on {holders} members")
+        if holders <= voters.saturating_sub(1) / 2 {
+            bail!("entry {log_id} was applied but is durable on {holders} members");
+        }
+        Ok(())
     }
 
     /// Checks that the member's vote in `term` would survive if the member lost power now.

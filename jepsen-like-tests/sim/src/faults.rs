@@ -46,12 +46,16 @@ impl Nemesis {
         let end = Instant::now() + self.plan.chaos;
         let (low, high) = self.plan.between_faults_ms;
         while Instant::now() < end && !self.plan.faults.is_empty() {
+            let revision = self.cluster.world.ledger.lock().newest();
             let next = end.min(Instant::now() + self.dice.millis(low, high));
             // A fault causes further events, so only one is triggered in each interval.
             if self.cluster.world.has(Feature::Triggers) {
                 drop(timeout_at(next, self.inject_at_event()).await);
             }
             clock::until(next).await;
+            if self.dice.chance(600) {
+                self.cluster.world.wait_for_progress(revision, end).await;
+            }
             let running = self.cluster.running();
             if !running.is_empty() {
                 let member = *self.dice.pick(&running);
@@ -229,10 +233,17 @@ impl Injection {
         futures::future::join_all(starts).await;
     }
 
-    /// Calls `MoveLeader`, and cancels some of the calls.
+    /// Lets the leader choose its successor, or calls `MoveLeader` and cancels some of the calls.
     async fn transfer(&mut self) {
         self.member = self.cluster.leader().unwrap_or(self.member);
         let Some(process) = self.cluster.process(self.member) else { return };
+        if self.dice.chance(200) {
+            let schedule = &process.observer.schedule;
+            let outcome = schedule.run(Box::pin(process.consensus().transfer_leader(None)));
+            let outcome = process.await_response(Duration::from_secs(10), outcome).await;
+            let name = process.observer.process;
+            return self.cluster.world.note(format_args!("{name} handed over: {outcome:?}"));
+        }
         let other = self.pick_other();
         let target = self.cluster.id(other);
         let term = process.member.leadership().term;

@@ -102,6 +102,8 @@ impl Feature {
             Self::Moves => 100,
             Self::Alarms | Self::FullDisks | Self::Spares | Self::RateLimits => 200,
             Self::Users | Self::StoppedClocks | Self::DamagedDisks | Self::Updates => 300,
+            Self::Wipes | Self::Starvation | Self::Pauses => 350,
+            Self::Repairs => 600,
             Self::Crashes | Self::Partitions | Self::Transfers => 800,
             Self::Shuffling | Self::Steps => 750,
             _ => 500,

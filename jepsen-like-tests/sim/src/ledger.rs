@@ -45,6 +45,8 @@ pub(crate) struct Ledger {
     leaders: BTreeMap<u64, u64>,
     /// The successive sets of active alarms.
     alarms: Vec<Vec<AlarmMember>>,
+    /// The highest log index at which authentication was disabled.
+    last_index_without_auth: u64,
 }
 
 /// The revision of the first write. A new store starts at revision 1.
@@ -102,10 +104,24 @@ impl Ledger {
 
     /// Records the alarms that are active after an entry, if it is the newest entry.
     pub(crate) fn record_alarms(&mut self, index: u64, alarms: Vec<AlarmMember>) {
-        let is_newest = self.entries.last_key_value().is_some_and(|(newest, _)| *newest == index);
-        if is_newest && self.alarms.last() != Some(&alarms) {
+        if index == self.newest_index() && self.alarms.last() != Some(&alarms) {
             self.alarms.push(alarms);
         }
+    }
+
+    /// Records that authentication is disabled after an entry.
+    pub(crate) fn record_disabled_auth(&mut self, index: u64) {
+        self.last_index_without_auth = self.last_index_without_auth.max(index);
+    }
+
+    /// Returns whether authentication was enabled at this log index, and has been ever since.
+    pub(crate) fn has_auth_since(&self, index: u64) -> bool {
+        self.last_index_without_auth < index
+    }
+
+    /// Returns the highest log index that any member has applied.
+    pub(crate) fn newest_index(&self) -> u64 {
+        self.entries.last_key_value().map_or(0, |(index, _)| *index)
     }
 
     /// Returns how often the active alarms have changed.

@@ -25,7 +25,6 @@
 //! - The checks are shown to work: [`Canary`] plants bugs in the simulated components, and the
 //!   files under `planted/` plant bugs in a copy of the product's source.
 //!
-//!
 //! Must not know: how the components work, only their guarantees; nor sockets, threads or real
 //! time.
 

@@ -106,8 +106,10 @@ impl SliceProgress<'_> {
         self.campaign.record(outcome);
         print(self.arguments, outcome);
         let done = self.passed + self.failed;
-        if done.is_multiple_of(10) && done < self.arguments.count() {
-            println!("{done} seeds, {} failed", self.failed);
+        let total = self.arguments.count();
+        if done.is_multiple_of(10) && done < total {
+            let of_total = if total == u64::MAX { String::new() } else { format!(" of {total}") };
+            println!("{done}{of_total} seeds, {} failed", self.failed);
         }
         let Some(path) = &self.arguments.campaign else { return Ok(()) };
         durable::replace(path, &self.campaign.to_string())
@@ -170,11 +172,12 @@ fn print(arguments: &SimArguments, outcome: &RunOutcome) {
     let seed = outcome.seed;
     if arguments.verbose || !outcome.findings.is_empty() {
         let RunOutcome { operations, completed, entries, revisions, terms, leases, .. } = outcome;
+        let checked: u64 = outcome.checked_rpcs.values().sum();
         let (hash, count) = (outcome.trace.hash(), outcome.trace.count());
         println!(
             "seed {seed}: {completed} of {operations} operations completed, {entries} entries, \
              {revisions} revisions, {terms} terms, {} leases of which {} expired, \
-             trace {hash:016x} of {count} lines",
+             trace {hash:016x} of {count} lines, {checked} responses checked",
             leases.0, leases.1
         );
     }

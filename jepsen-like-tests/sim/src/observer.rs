@@ -53,6 +53,8 @@ pub(crate) struct Observer {
     published: AtomicI64,
     /// Whether the process has been short of disk space, so that it may have delegated writes.
     pub(crate) was_short: AtomicBool,
+    /// Whether the process has installed a snapshot.
+    pub(crate) has_installed: AtomicBool,
     /// Whether the member's state was corrupted on purpose, so that it contradicts the other
     /// members.
     is_corrupt: AtomicBool,
@@ -98,6 +100,7 @@ impl Observer {
             reader: OnceLock::new(),
             member: OnceLock::new(),
             published: AtomicI64::new(0),
+            has_installed: AtomicBool::new(false),
             was_short: AtomicBool::new(false),
             is_corrupt: disks.0[process.member].has_diverged.load(Ordering::Relaxed).into(),
             seen: Mutex::default(),
@@ -164,6 +167,15 @@ impl Observer {
         }
     }
 
+    /// Checks that a revision was published to watchers before a response reported it.
+    pub(crate) fn check_published(&self, revision: i64) {
+        let published = self.published();
+        // A member with a full disk returns the outcome of a write that it has not applied.
+        if published < revision && !self.was_short.load(Ordering::Relaxed) {
+            self.found(format_args!("responded with {revision}, but has published {published}"));
+        }
+    }
+
     /// Returns the revision up to which this process has published events to its watchers.
     pub(crate) fn published(&self) -> i64 {
         self.published.load(Ordering::Relaxed)
@@ -193,6 +205,9 @@ impl Observer {
             self.found(format_args!("entry {log_id} was applied after {before:?}"));
         }
         let noted = self.world.ledger.lock().applied(log_id, digest);
+        if matches!(noted, Ok(true)) && !reader.auth_enabled() {
+            self.world.ledger.lock().record_disabled_auth(log_id.index);
+        }
         if before != Some(log_id.index) {
             self.world.ledger.lock().record_alarms(log_id.index, reader.alarms());
             self.world.note(format_args!(
@@ -309,6 +324,7 @@ impl Publisher for ObservingPublisher {
         }
         (seen.revision, seen.jumped) = (Some(revision.0), true);
         drop(seen);
+        observer.has_installed.store(true, Ordering::Relaxed);
         inner.installed(revision);
         observer.published.store(revision.0, Ordering::Relaxed);
         observer.check_state();

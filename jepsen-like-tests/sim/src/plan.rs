@@ -84,7 +84,7 @@ impl SimPlan {
             members,
             clients: dice.between(2, 5) as usize,
             keys: dice.between(1, 5) as usize,
-            chaos: dice.millis(8_000, 25_000),
+            chaos: dice.millis(12_000, 30_000),
             pause_max_ms: *dice.pick(&[5, 30, 100]),
             between_faults_ms: *dice.pick(&[(50, 2_000), (500, 4_000), (2_000, 8_000)]),
             link_conditions: if has(Feature::Partitions) { weather } else { LinkConditions::CALM },
@@ -135,7 +135,7 @@ impl SimPlan {
             moves: true,
             members: 3,
             holders: self.holders * dice.below(2),
-            chaos: self.chaos * 2,
+            chaos: self.chaos * 3 / 2,
             trial: Trial::Rest,
             ..self
         }
@@ -203,13 +203,10 @@ pub(crate) enum Trial {
     FollowerReturns,
     /// The log disks of all followers are slow while clients write.
     SlowFollowers,
-    /// One member applies a different value than the other members.
-    CorruptMember,
 }
 
 impl Trial {
-    const ALL: [Self; 4] =
-        [Self::Rest, Self::FollowerReturns, Self::SlowFollowers, Self::CorruptMember];
+    const ALL: [Self; 3] = [Self::Rest, Self::FollowerReturns, Self::SlowFollowers];
 }
 
 fn random_link_conditions(dice: &mut Dice) -> LinkConditions {

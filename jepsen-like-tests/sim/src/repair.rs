@@ -138,11 +138,16 @@ pub(crate) async fn finish(cluster: &SimCluster) {
     check_repair_counts(cluster);
 }
 
-/// Checks that only the victims have set their data aside, and each of them at most once.
+/// Checks that only the victims have set their data aside, and each repaired victim once.
 pub(crate) fn check_repair_counts(cluster: &SimCluster) {
     for (member, disk) in cluster.disks.0.iter().enumerate() {
         let count = disk.repaired_ids.lock().len();
-        if count > usize::from(cluster.victim_id(member).is_some()) {
+        let expected = match cluster.victim_id(member) {
+            None => 0..=0,
+            Some(old_id) if old_id == cluster.id(member) => 0..=1,
+            Some(_) => 1..=1,
+        };
+        if !expected.contains(&count) {
             cluster.world.report(format_args!("m{member} was repaired {count} times"));
         }
     }

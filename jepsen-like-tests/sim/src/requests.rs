@@ -18,6 +18,10 @@ use crate::cluster::SimProcess;
 /// The user whose requests an operator limits or blocks.
 pub(crate) const LIMITED: &str = "limited";
 
+/// The error of a watch whose member cannot tell from a snapshot whether the user lost access.
+pub(crate) const SKIPPED_AUTH_CHANGES: &str =
+    "the member has skipped changes of permissions: repeat the request";
+
 fn text(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
 }

@@ -10,18 +10,18 @@ use std::time::Duration;
 use tokio::runtime::{Builder, RngSeed};
 
 use crate::canary::Canary;
-use crate::clients::SimLoad;
+use crate::clients::{LoadPhase, SimLoad};
 use crate::cluster::SimCluster;
 use crate::faults::Nemesis;
 use crate::features::{Feature, FeatureOverrides};
 use crate::holders::Holders;
-use crate::plan::{SimPlan, Trial};
+use crate::plan::SimPlan;
 use crate::rare::RareState;
 use crate::trace::Trace;
 use crate::watchers::Watchers;
 use crate::world::SimWorld;
 use crate::{
-    administrator, moves, operator, panics, partitions, repair, space_alarms, stalls, trial,
+    administrator, clock, moves, operator, panics, partitions, repair, space_alarms, stalls, trial,
     verdict,
 };
 
@@ -93,6 +93,9 @@ pub fn first_difference(one: &RunOutcome, other: &RunOutcome) -> Option<String> 
         line(&second)
     ))
 }
+
+/// The time for which the clients work while members catch up, join and are repaired.
+const CATCH_UP_UNDER_LOAD: Duration = Duration::from_secs(2);
 
 /// The virtual time after which a run is considered to hang.
 const HANG_TIMEOUT: Duration = Duration::from_secs(600);
@@ -178,11 +181,15 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     switches.pause();
     let heal = async {
         nemesis.heal().await;
-        load.stop();
+        // With the smallest limits, the clients alone can keep a cluster overloaded.
+        load.enter(LoadPhase::Paused);
         space_alarms::finish(alarms).await;
         administrator::finish(switches).await;
     };
     partitions::check_majority_recovers(cluster, heal).await;
+    load.enter(LoadPhase::Running);
+    clock::pass(CATCH_UP_UNDER_LOAD).await;
+    load.enter(LoadPhase::Stopped);
     holders.stop().await;
     watchers.hurry();
     // If a client panicked, the panic hook has already recorded the panic.
@@ -200,9 +207,9 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     if cluster.world.findings.is_any() {
         return;
     }
-    if cluster.world.has(Feature::Repairs) && plan.trial != Trial::Rest {
+    if cluster.world.has(Feature::Repairs) {
         repair::check_divergence_is_repaired(cluster).await;
-    } else if plan.trial == Trial::CorruptMember {
+    } else if !plan.moves {
         trial::check_corruption_is_detected(cluster).await;
     }
 }

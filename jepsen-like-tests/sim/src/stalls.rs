@@ -46,6 +46,8 @@ async fn pause_members(cluster: &SimCluster, end: Instant) {
         if leader.is_some() && world.ledger.lock().terms() > terms {
             world.reach(RareState::PausedLeaderReplaced);
         }
+        let revision = world.ledger.lock().newest();
+        world.wait_for_progress(revision, end).await;
     }
 }
 

@@ -1,5 +1,4 @@
-//! Final tests that a cluster must pass after all faults have been healed. Each run performs one of
-//! these tests.
+//! Final tests that a cluster must pass after all faults have been healed.
 //!
 //! Invariants checked: a leader that can reach a quorum stays leader despite distant members, a
 //! follower that rejoins after being cut off, or slow disks on other members. With slow disks, the

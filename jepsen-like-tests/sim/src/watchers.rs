@@ -25,6 +25,7 @@ use tokio::sync::mpsc;
 use crate::clock;
 use crate::cluster::{SimCluster, SimProcess};
 use crate::random::Dice;
+use crate::requests::SKIPPED_AUTH_CHANGES;
 
 /// The progress of all watchers of a run.
 pub(crate) struct Watchers {
@@ -134,7 +135,7 @@ impl SimWatcher {
         };
         let mut output = match opened {
             Ok(opened) => opened.into_inner(),
-            Err(status) => return self.handle_stream_error(&status).await,
+            Err(status) => return self.handle_stream_error(process, &status).await,
         };
         self.fragments.clear();
         let reconnect = clock::pass(self.dice.millis(1_000, 10_000));
@@ -153,17 +154,23 @@ impl SimWatcher {
                     }
                 }
                 Ok(None) => bail!("a watch ended without a status"),
-                Err(status) => return self.handle_stream_error(&status).await,
+                Err(status) => return self.handle_stream_error(process, &status).await,
             }
             self.pause_between_reads(&control).await;
         }
     }
 
     /// Checks the error that ended a watch stream. An error is acceptable only if the member is
-    /// stopping or is still a learner.
-    async fn handle_stream_error(&mut self, status: &tonic::Status) -> Result<()> {
+    /// stopping, is still a learner, or has skipped entries.
+    async fn handle_stream_error(
+        &mut self,
+        process: &SimProcess,
+        status: &tonic::Status,
+    ) -> Result<()> {
         let transient = [EtcdError::Stopped, EtcdError::NotSupportedForLearner];
-        if transient.iter().all(|error| status.message() != error.message()) {
+        let has_skipped = status.message() == SKIPPED_AUTH_CHANGES
+            && process.observer.has_installed.load(Ordering::Relaxed);
+        if !has_skipped && transient.iter().all(|error| status.message() != error.message()) {
             bail!("a watch failed: {status}");
         }
         clock::pass(self.dice.millis(1, 100)).await;

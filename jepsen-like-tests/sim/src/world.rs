@@ -6,12 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use anyhow::Result;
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
+use tokio::time::Instant;
 
 use crate::canary::Canary;
+use crate::clock;
 use crate::features::Feature;
 use crate::findings::Findings;
 use crate::lease_book::LeaseBook;
@@ -20,6 +23,10 @@ use crate::random::Dice;
 use crate::rare::RareState;
 use crate::trace::Trace;
 use crate::triggers::Trigger;
+
+/// The number of revisions that count as progress, and the longest wait for them.
+const PROGRESS_REVISIONS: i64 = 20;
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The state shared by all components of a simulation run.
 pub(crate) struct SimWorld {
@@ -73,6 +80,15 @@ impl SimWorld {
     pub(crate) fn signal(&self, trigger: Trigger, member: usize) {
         // Nobody listens outside the time of the faults.
         let _ = self.events.send((trigger, member));
+    }
+
+    /// Waits until the clients have written a few revisions after `revision`, but not beyond `end`.
+    /// Faults that all strike a cluster without a quorum would have no work to disturb.
+    pub(crate) async fn wait_for_progress(&self, revision: i64, end: Instant) {
+        let end = end.min(Instant::now() + PROGRESS_TIMEOUT);
+        while Instant::now() < end && self.ledger.lock().newest() < revision + PROGRESS_REVISIONS {
+            clock::until(end.min(Instant::now() + Duration::from_millis(50))).await;
+        }
     }
 
     /// Returns whether a member's task may have to wait although it is ready.

@@ -1,4 +1,4 @@
-//! A client that changes a guest's user and role, and checks the guest's access between the changes.
+//! A client that changes a guest's user and role, and checks its access between the changes.
 //!
 //! A change with an unknown outcome ends the use of that guest, so the model is always exact.
 //! Invariants checked: every response of the Auth service matches the model. While authentication
@@ -21,7 +21,7 @@ use tonic::Streaming;
 
 use super::SimLoad;
 use super::rpc::{CallFailure, Retry, RpcClient, RpcReply, expect_equal, once};
-use crate::administrator::enabled_auth_revision;
+use crate::cluster::SimCluster;
 use crate::rare::RareState;
 use crate::requests;
 
@@ -34,7 +34,7 @@ pub(super) async fn run(load: Arc<SimLoad>, mut rpc: RpcClient) {
             Guest { rpc: rpc.fork(), name: format!("guest{number}"), model: GuestModel::default() };
         loop {
             rpc.pause(500).await;
-            if !load.goes_on() {
+            if !load.goes_on().await {
                 return;
             }
             turn += 1;
@@ -126,11 +126,9 @@ impl Guest {
         let is_written = self.rpc.execute(&put, Retry::Never).await.result.is_ok();
         self.rpc.pinned = None;
         let is_still_lost =
-            || lost_at.enabled() && process.reader().auth_revision() == lost_at.revision();
-        if let Some(mut watch) = watch.filter(|_| is_written && is_still_lost()) {
-            // A member that is short of processor time may not notice a loss that is undone.
-            let is_noticed = !self.rpc.world().delays_tasks();
-            if is_noticed && self.rpc.dice.chance(600) {
+            lost_at.enabled() && process.reader().auth_revision() == lost_at.revision();
+        if let Some(mut watch) = watch.filter(|_| is_written && is_still_lost) {
+            if self.rpc.dice.chance(600) {
                 self.rpc.pause(1_500).await;
                 self.gain().await?;
             }
@@ -143,9 +141,7 @@ impl Guest {
                     self.rpc.world().reach(RareState::WatchLostPermission);
                     break;
                 }
-                if next.events.iter().any(|event| event.kv == secret)
-                    && (is_noticed || is_still_lost())
-                {
+                if next.events.iter().any(|event| event.kv == secret) {
                     self.rpc.world().report(format_args!(
                         "a watch got {secret:?} after it lost its permission"
                     ));
@@ -276,12 +272,13 @@ impl Guest {
 
     async fn check_access(&mut self) {
         let mut guest = self.connect_as_guest();
-        let enabled = enabled_auth_revision(&guest.cluster);
+        let sent_at = guest.world().ledger.lock().newest_index();
         let reply = guest.call::<()>("Kv/Range", &requests::range(&self.name), Retry::Never).await;
         let may_read = self.model.missing().is_none();
         let is_denied = reply.is_rejected_with(EtcdError::PermissionDenied.message());
         guest.check_rejection(&reply, is_denied && !may_read);
-        if reply.result.is_ok() && !may_read && reply.process.reader().auth_revision() <= enabled {
+        if reply.result.is_ok() && !may_read && guest.world().ledger.lock().has_auth_since(sent_at)
+        {
             guest.world().report(format_args!("{} read without a permission", self.name));
         }
     }
@@ -294,4 +291,12 @@ impl Guest {
         let created: pb::WatchResponse = guest.receive(&mut watch, WATCH_TIMEOUT).await?;
         (!created.canceled).then_some(watch)
     }
+}
+
+/// Returns the highest auth revision at which a member has authentication enabled, or 0.
+fn enabled_auth_revision(cluster: &SimCluster) -> u64 {
+    let processes = (0..cluster.size()).filter_map(|member| cluster.process(member));
+    let enabled =
+        processes.filter(|it| it.reader().auth_enabled() && !it.observer.is_disregarded());
+    enabled.map(|process| process.reader().auth_revision()).max().unwrap_or(0)
 }

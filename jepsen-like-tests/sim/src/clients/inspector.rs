@@ -41,7 +41,7 @@ pub(super) async fn run(load: Arc<SimLoad>, mut rpc: RpcClient) {
     // A run with many faults ends before the first round does.
     for turn in inspector.rpc.dice.below(10).. {
         inspector.rpc.pause(300).await;
-        if !load.goes_on() {
+        if !load.goes_on().await {
             return;
         }
         inspector.process = inspector.rpc.pin().await;

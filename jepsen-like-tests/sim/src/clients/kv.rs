@@ -5,10 +5,8 @@
 //!
 //! Must not know: which faults are active.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use anyhow::ensure;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{self as pb, RangeRequest, RangeResponse};
@@ -67,7 +65,6 @@ impl RpcClient {
 
     fn check_kv(&self, request: &Request, reply: &RpcReply<Response>) {
         let floor = if is_serializable(request) { reply.local_floor } else { reply.floor };
-        let observer = &reply.process.observer;
         if let Request::RequestRange(RangeRequest { revision, .. }) = request {
             if reply.is_rejected_with(EtcdError::Compacted.message()) {
                 let compacted = reply.process.reader().compacted_revision().0;
@@ -78,14 +75,7 @@ impl RpcClient {
             }
         }
         self.check(reply, |response| {
-            let revision = kv_model::revision_of(response);
-            let published = observer.published();
-            // A member with a full disk returns the outcome of a write that it has not applied.
-            ensure!(
-                revision <= published || observer.was_short.load(Ordering::Relaxed),
-                "{} responded with revision {revision}, but has published {published}",
-                observer.process
-            );
+            reply.process.observer.check_published(kv_model::revision_of(response));
             kv_model::check(&self.world().ledger.lock(), floor, request, response)
         });
     }
@@ -100,7 +90,10 @@ impl RpcClient {
             return;
         }
         let request = pb::CompactionRequest { revision, physical: self.dice.chance(200) };
-        let reply = root.call::<()>("Kv/Compact", &request, Retry::IfNotAccepted).await;
+        let reply = root.call("Kv/Compact", &request, Retry::IfNotAccepted).await;
+        if let Ok(pb::CompactionResponse { header }) = &reply.result {
+            reply.process.observer.check_published(header.unwrap_or_default().revision);
+        }
         if reply.result.is_err() && !reply.is_rejected_with(EtcdError::Compacted.message()) {
             return self.check_rejection(&reply, false);
         }

@@ -24,6 +24,7 @@ impl RpcClient {
         let request = pb::LeaseGrantRequest { id: 0, ttl: LONG_TTL_S };
         let reply = self.call("Lease/LeaseGrant", &request, Retry::Always).await;
         self.check(&reply, |granted: &pb::LeaseGrantResponse| {
+            reply.process.observer.check_published(granted.header.unwrap_or_default().revision);
             let exists = self.world().leases.lock().exists(granted.id);
             ensure!(exists != Some(false), "the granted lease {} does not exist", granted.id);
             expect_equal(granted.ttl, LONG_TTL_S)
@@ -34,13 +35,16 @@ impl RpcClient {
     /// Revokes a lease, and returns whether it is certainly gone.
     pub(super) async fn revoke(&mut self, id: i64) -> bool {
         let request = pb::LeaseRevokeRequest { id };
-        let reply = self.call::<()>("Lease/LeaseRevoke", &request, Retry::Always).await;
+        let reply = self
+            .call::<pb::LeaseRevokeResponse>("Lease/LeaseRevoke", &request, Retry::Always)
+            .await;
         let exists = self.world().leases.lock().exists(id) == Some(true);
         if reply.is_rejected_with(EtcdError::LeaseNotFound.message()) {
             self.check_rejection(&reply, !exists);
             return true;
         }
-        self.check(&reply, |()| {
+        self.check(&reply, |revoked| {
+            reply.process.observer.check_published(revoked.header.unwrap_or_default().revision);
             let ledger = self.world().ledger.lock();
             let has_keys =
                 ledger.range(&[0], &[0], ledger.newest()).iter().any(|kv| kv.lease == id);

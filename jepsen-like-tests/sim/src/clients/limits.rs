@@ -25,7 +25,7 @@ pub(super) async fn run(load: Arc<SimLoad>, mut rpc: RpcClient) {
     let mut has_quota = false;
     // The changes with an unknown outcome, which may take effect at any time.
     let mut unknown = Vec::new();
-    while load.goes_on() {
+    while load.goes_on().await {
         rpc.pause(1_000).await;
         rpc.pin().await;
         has_quota =
@@ -74,5 +74,5 @@ async fn change(rpc: &mut RpcClient, change: Change) -> RpcReply<()> {
 /// Returns whether a call failed because it needs a report from every member of a new cluster.
 pub(super) fn lacks_a_report<T>(reply: &RpcReply<T>) -> bool {
     let reason = "the first limit or repair needs all members to respond";
-    matches!(&reply.result, Err(CallFailure::Rejected(status)) if status.message().starts_with(reason))
+    matches!(&reply.result, Err(CallFailure::Rejected(it)) if it.message().starts_with(reason))
 }

@@ -31,7 +31,7 @@ const KEY_LOST: [&str; 2] = ["mutex: session is expired", "election: not leader"
 
 /// Acquires and releases the lock, again and again.
 pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
-    while load.goes_on() {
+    while load.goes_on().await {
         rpc.pause(300).await;
         let Some(lease) = rpc.grant().await else { continue };
         let mut session = LockSession {
@@ -50,7 +50,7 @@ pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
         } else {
             session.hold().await;
         }
-        while !rpc.revoke(lease).await && load.goes_on() {
+        while !rpc.revoke(lease).await && load.goes_on().await {
             rpc.pause(300).await;
         }
     }
@@ -188,7 +188,7 @@ impl LockSession {
 /// Queries and observes the leader of the election.
 pub(super) async fn observe(load: Arc<SimLoad>, mut rpc: RpcClient) {
     let request = election::LeaderRequest { name: NAME.into() };
-    while load.goes_on() {
+    while load.goes_on().await {
         let reply = rpc.call("Election/Leader", &request, Retry::Always).await;
         check_leader(&rpc, &reply);
         let mut reply = rpc.open("Election/Observe", once(&request)).await;

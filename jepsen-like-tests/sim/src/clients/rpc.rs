@@ -29,7 +29,7 @@ use crate::cluster::{SimCluster, SimProcess};
 use crate::features::Feature;
 use crate::random::Dice;
 use crate::rare::RareState;
-use crate::requests::LIMITED;
+use crate::requests::{LIMITED, SKIPPED_AUTH_CHANGES};
 use crate::world::SimWorld;
 
 const ATTEMPTS_MAX: usize = 3;
@@ -41,6 +41,9 @@ pub(super) struct RpcClient {
     pub(super) user: String,
     /// The process that gets all calls, instead of a random one.
     pub(super) pinned: Option<Arc<SimProcess>>,
+    /// The member that has answered the previous call. It gets most of the next calls, because
+    /// one faulty member would otherwise keep all clients waiting.
+    responsive: Option<usize>,
     name: String,
 }
 
@@ -98,6 +101,7 @@ impl RpcClient {
             dice: cluster.world.dice(name),
             user: user.to_owned(),
             pinned: None,
+            responsive: None,
             name: name.to_owned(),
         }
     }
@@ -105,7 +109,11 @@ impl RpcClient {
     /// Returns a second connection of the same client, for concurrent calls.
     pub(super) fn fork(&mut self) -> Self {
         let dice = Dice::new(self.dice.seed(), &self.name);
-        Self { dice, ..Self::new(&self.cluster, &self.name, &self.user) }
+        Self {
+            dice,
+            responsive: self.responsive,
+            ..Self::new(&self.cluster, &self.name, &self.user)
+        }
     }
 
     pub(super) fn world(&self) -> &SimWorld {
@@ -125,7 +133,8 @@ impl RpcClient {
 
     async fn pick(&mut self) -> Arc<SimProcess> {
         loop {
-            let member = self.dice.below(self.cluster.size());
+            let responsive = self.responsive.take().filter(|_| self.dice.chance(900));
+            let member = responsive.unwrap_or_else(|| self.dice.below(self.cluster.size()));
             if let Some(process) = self.pinned.clone().or_else(|| self.cluster.process(member)) {
                 return process;
             }
@@ -206,6 +215,8 @@ impl RpcClient {
             let opening = send(&process, &self.user, rpc, requests, self.dice.chance(400));
             let result = self.await_step(&process, timeout, opening).await;
             let (name, member) = (&self.name, process.observer.process);
+            let has_answered = matches!(result, Ok(_) | Err(CallFailure::Rejected(_)));
+            self.responsive = has_answered.then_some(member.member);
             let outcome = match &result {
                 Ok(_) => "ok",
                 Err(CallFailure::Unknown) => "unknown",
@@ -266,6 +277,9 @@ impl RpcClient {
                 CallFailure::NotAccepted(error)
             }
             Some(error) if error.code() == proto::status::Code::Unavailable => CallFailure::Unknown,
+            None if has(Feature::Users) && status.message() == SKIPPED_AUTH_CHANGES => {
+                CallFailure::Unknown
+            }
             // The errors of a source have no fixed messages.
             None if has(Feature::Moves) && status.code() == Code::Unavailable => {
                 CallFailure::Unknown

@@ -29,7 +29,7 @@ const NO_WATCH: i64 = -1;
 const KEY_RANGES: [(&str, &str); 4] = [("k0", "k1"), ("k", "l"), ("r/05", "r/15"), ("z", "a")];
 
 pub(super) async fn run(load: Arc<SimLoad>, mut rpc: RpcClient) {
-    while load.goes_on() {
+    while load.goes_on().await {
         rpc.pause(500).await;
         let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
         let requests = futures::stream::poll_fn(move |context| requests.poll_recv(context));

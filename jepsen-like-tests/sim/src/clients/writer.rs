@@ -40,7 +40,7 @@ impl KeyClient {
     pub(super) async fn work(mut self, plan: SimPlan) {
         let world = Arc::clone(&self.rpc.cluster.world);
         let is_extra = self.number >= plan.clients;
-        while self.load.goes_on() {
+        while self.load.goes_on().await {
             // The pace keeps a run with a fast cluster cheap, and does not slow down other runs.
             let next = Instant::now() + self.rpc.dice.millis(0, if is_extra { 800 } else { 100 });
             let key = format!("k{}", self.rpc.dice.below(plan.keys));

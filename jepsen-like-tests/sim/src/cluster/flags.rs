@@ -38,7 +38,7 @@ pub(super) fn config(
     let repairs = world.has(Feature::Repairs) && !(is_mixed && dice.chance(200));
     let dead_after_s = if plan.spare().is_some() { dice.between(1, 3) } else { 0 };
     let is_small = is_mixed && world.has(Feature::SmallLimits);
-    let pending_writes = if is_small { *dice.pick(&[1, 8, 65_536]) } else { 65_536 };
+    let pending_writes = if is_small { *dice.pick(&[1, 8, 32, 65_536]) } else { 65_536 };
     let line = format!(
         "--name m{member} --initial-advertise-peer-urls {own} --initial-cluster {initial} \
          --initial-cluster-state {state} --initial-cluster-token {token} \

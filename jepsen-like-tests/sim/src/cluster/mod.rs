@@ -29,17 +29,17 @@ use services::etcdserverpb::watch_client::WatchClient;
 use store::engine::Space;
 use store::{MemberId, Reader};
 
-use crate::schedule::SimService;
 use crate::canary::Canary;
 use crate::clock::{self, ClockFaults};
 use crate::disk::SimLogFiles;
-use crate::limits;
 use crate::durability::Disks;
+use crate::limits;
 use crate::member_book::{MemberBook, MemberFact};
 use crate::network::{Network, peer_url};
 use crate::observer::{Observer, ProcessName};
 use crate::plan::SimPlan;
 use crate::random::Dice;
+use crate::schedule::SimService;
 use crate::state::{ObservedEngines, RowLoss, SpontaneousFlushes};
 use crate::world::SimWorld;
 
@@ -318,10 +318,15 @@ impl SimCluster {
         (0..self.size()).filter(is_used).collect()
     }
 
-    /// Returns the member's running process, or `None` if the member is down. A wiped member
-    /// counts as down, because the guarantees do not cover its clients.
+    /// Returns the member's running process, or `None` if the member is down. A wiped sole
+    /// founder counts as down, because it serves a cluster of its own until the others reach it.
     pub(crate) fn process(&self, member: usize) -> Option<Arc<SimProcess>> {
-        self.slots[member].process.lock().clone().filter(|process| !process.is_impostor)
+        let process = self.slots[member].process.lock().clone();
+        process.filter(|process| !(process.is_impostor && self.is_sole_founder(member)))
+    }
+
+    fn is_sole_founder(&self, member: usize) -> bool {
+        self.plan.members == 1 && member == 0
     }
 
     /// Returns whether a wiped member runs under its old ID.
@@ -378,7 +383,7 @@ impl SimCluster {
         let id = MemberId(member.ids().member_id);
         let is_wiped = self.roster.lock().wiped.contains(&process.member);
         let is_impostor = is_wiped && self.victim_id(process.member) == Some(id);
-        match is_impostor {
+        match is_impostor && self.is_sole_founder(process.member) {
             true => observer.expect_corruption(),
             false => observer.open(&member),
         }

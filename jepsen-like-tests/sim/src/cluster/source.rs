@@ -15,11 +15,11 @@ use tonic::Status;
 use tower::ServiceExt as _;
 
 use super::{SimCluster, SimProcess};
-use crate::schedule::SimService;
 use crate::clock;
 use crate::observer::Observer;
 use crate::plan::SimPlan;
 use crate::random::Dice;
+use crate::schedule::SimService;
 use crate::world::SimWorld;
 
 pub(super) const FLAGS: &str = "--follow=source --forward-writes --follow-compare-interval=3s";

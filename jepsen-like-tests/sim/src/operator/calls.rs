@@ -10,13 +10,13 @@ use store::MemberId;
 use tokio::time::timeout;
 use tonic::{Response, Status};
 
-use crate::schedule::SimService;
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::member_book::MemberFact;
 use crate::network::{member_at, peer_url};
 use crate::operator_client::{OperatorClient, RETRY_INTERVAL};
 use crate::rare::RareState;
+use crate::schedule::SimService;
 
 /// The reason why a change was not acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -106,9 +106,10 @@ impl MemberCalls {
     pub(super) async fn list(&mut self) -> Vec<pb::Member> {
         loop {
             self.known = self.cluster.book.lock().certain.clone();
+            let request = pb::MemberListRequest { linearizable: true };
             let call = self.client.call("list", |process| {
                 let mut client = process.members();
-                async move { client.member_list(pb::MemberListRequest { linearizable: true }).await }
+                async move { client.member_list(request).await }
             });
             if let Some(Ok(response)) = call.await {
                 self.check("Cluster/MemberList", &response.members);

@@ -1,6 +1,6 @@
 //! The tests of the simulation, in one executable.
 
 mod models;
-mod schedules;
 mod rpcs;
+mod schedules;
 mod seeds;

@@ -4,54 +4,47 @@ use engram_sim::{
     Campaign, Canary, Feature, RareState, RunOutcome, Settings, first_difference, run,
 };
 
-/// The number of seeds within which a run with the right features must show what a test expects.
-const SEEDS_MAX: u64 = 20;
-
 fn run_clean(settings: &Settings) -> RunOutcome {
     let outcome = run(settings);
     assert_eq!(outcome.findings, Vec::<String>::new(), "seed {}: {}", outcome.seed, outcome.plan);
     outcome
 }
 
-/// Runs seeds, which must all pass, until they have reached all of the states.
-fn reach(features: &[Feature], states: &[RareState]) {
-    let mut missing = states.to_vec();
-    for seed in 1..=SEEDS_MAX {
-        let outcome = run_clean(&Settings::only(seed, features));
-        missing.retain(|state| !outcome.reached.contains_key(state));
-        if missing.is_empty() {
-            return;
-        }
-    }
-    panic!("no seed has reached {missing:?}");
-}
-
 #[test]
 fn only_the_same_seed_produces_the_same_trace() {
-    let [one, other] = [101, 102].map(|seed| {
+    let mut previous = None;
+    for seed in 101..106 {
         let settings = Settings { seed, keep_trace: true, ..Settings::default() };
-        let outcome = run_clean(&settings);
-        assert_eq!(first_difference(&outcome, &run(&settings)), None);
-        assert!(outcome.trace.count() > 100, "seed {seed} did something");
-        outcome
-    });
-    assert!(one.completed + other.completed > 0, "clients got responses");
-    assert!(one.leases.0 + other.leases.0 > 0, "a client held a lease");
-    assert!(first_difference(&one, &other).is_some());
+        let (first, second) = (run_clean(&settings), run(&settings));
+        assert_eq!(first_difference(&first, &second), None);
+        assert!(first.trace.count() > 100, "seed {seed} did something");
+        assert!(first.completed > 0, "clients of seed {seed} got responses");
+        assert!(first.leases.0 > 0, "a client held a lease in seed {seed}");
+        if let Some(previous) = previous.replace(second) {
+            assert!(first_difference(&previous, &first).is_some(), "seed {seed}");
+        }
+    }
 }
 
 #[test]
 fn damaged_lost_and_diverged_members_repair_themselves_under_faults() {
-    for loss in [Feature::Wipes, Feature::DamagedDisks] {
-        let features = [loss, Feature::Repairs, Feature::Crashes, Feature::Partitions];
-        reach(&features, &[RareState::MemberRepaired, RareState::DivergenceRepaired]);
+    use Feature::{Crashes, DamagedDisks, Distances, Partitions, Repairs, Wipes};
+    for (seed, loss) in (1..).zip([Wipes, DamagedDisks, Wipes, DamagedDisks]) {
+        let features = [loss, Repairs, Crashes, Partitions, Distances];
+        let outcome = run_clean(&Settings::only(seed, &features));
+        for state in [RareState::MemberRepaired, RareState::DivergenceRepaired] {
+            assert!(outcome.reached.contains_key(&state), "seed {seed} has not reached {state}");
+        }
     }
 }
 
 #[test]
 fn clients_see_one_store_while_two_clusters_switch_roles_under_faults() {
-    let features = [Feature::Moves, Feature::Crashes, Feature::Partitions, Feature::Transfers];
-    assert!((1..=SEEDS_MAX).any(|seed| run_clean(&Settings::only(seed, &features)).completed > 0));
+    use Feature::{Crashes, Distances, Moves, Partitions, Transfers};
+    for seed in 1..=4 {
+        let features = [Moves, Crashes, Partitions, Transfers, Distances];
+        assert!(run_clean(&Settings::only(seed, &features)).completed > 0, "seed {seed}");
+    }
 }
 
 #[test]
@@ -74,32 +67,32 @@ fn campaign_repeats_failed_and_interrupted_seeds_first_and_requires_the_rare_sta
 }
 
 /// Runs seeds with only the features that the injected bug needs, and returns the first finding.
-fn first_finding(canary: Canary, features: &[Feature]) -> String {
+fn first_finding(canary: Canary, seeds_max: u64, features: &[Feature]) -> String {
     let planted = |seed| Settings { canary: Some(canary), ..Settings::only(seed, features) };
-    let found = (1..=SEEDS_MAX).find_map(|seed| run(&planted(seed)).findings.into_iter().next());
-    found.unwrap_or_else(|| panic!("{canary} was not caught in {SEEDS_MAX} seeds"))
+    let found = (1..=seeds_max).find_map(|seed| run(&planted(seed)).findings.into_iter().next());
+    found.unwrap_or_else(|| panic!("{canary} was not caught in {seeds_max} seeds"))
 }
 
 #[test]
 fn detects_a_disk_that_ignores_syncs() {
-    let found = first_finding(Canary::LostSync, &[]);
+    let found = first_finding(Canary::LostSync, 3, &[]);
     assert!(found.contains("durable on") || found.contains("power cut"), "{found}");
 }
 
 #[test]
 fn detects_an_entry_that_differs_between_members() {
-    let found = first_finding(Canary::AlteredEntry, &[]);
+    let found = first_finding(Canary::AlteredEntry, 10, &[Feature::Distances]);
     assert!(found.contains("digest"), "{found}");
 }
 
 #[test]
 fn detects_a_storage_engine_that_loses_a_row() {
-    first_finding(Canary::LostRow, &[]);
+    first_finding(Canary::LostRow, 10, &[]);
 }
 
 #[test]
 fn detects_stale_reads_that_skip_the_read_index() {
-    let found = first_finding(Canary::StaleRead, &[Feature::Distances]);
+    let found = first_finding(Canary::StaleRead, 10, &[Feature::Distances]);
     assert!(
         found.contains("before this request was sent") || found.contains("linearizable"),
         "{found}"
@@ -108,46 +101,46 @@ fn detects_stale_reads_that_skip_the_read_index() {
 
 #[test]
 fn detects_a_dropped_watch_event() {
-    let found = first_finding(Canary::LostEvent, &[]);
+    let found = first_finding(Canary::LostEvent, 5, &[]);
     assert!(found.contains("watcher"), "{found}");
 }
 
 #[test]
 fn detects_a_fast_clock_that_expires_leases_early() {
-    let found = first_finding(Canary::FastClock, &[]);
+    let found = first_finding(Canary::FastClock, 10, &[]);
     assert!(found.contains("early"), "{found}");
 }
 
 #[test]
 fn detects_a_lease_renewal_acknowledged_but_never_performed() {
-    let found = first_finding(Canary::RememberedRenewal, &[]);
+    let found = first_finding(Canary::RememberedRenewal, 10, &[]);
     assert!(found.contains("lease"), "{found}");
 }
 
 #[test]
 fn detects_a_removed_member_that_keeps_running() {
-    let found = first_finding(Canary::SilentRemoval, &[Feature::Joins]);
+    let found = first_finding(Canary::SilentRemoval, 20, &[Feature::Joins, Feature::Distances]);
     assert!(found.contains("not the voters"), "{found}");
 }
 
 #[test]
 fn detects_a_member_that_loses_an_alarm() {
-    first_finding(Canary::LostAlarm, &[Feature::Alarms, Feature::Crashes]);
+    first_finding(Canary::LostAlarm, 20, &[Feature::Alarms, Feature::Crashes]);
 }
 
 #[test]
 fn detects_a_heartbeat_timeout_too_short_for_distant_members() {
-    first_finding(Canary::HastyHeartbeat, &[Feature::Distances]);
+    first_finding(Canary::HastyHeartbeat, 10, &[Feature::Distances]);
 }
 
 #[test]
 fn detects_a_clock_jump_that_expires_leases_early() {
-    let found = first_finding(Canary::LeapingClock, &[Feature::StoppedClocks]);
+    let found = first_finding(Canary::LeapingClock, 20, &[Feature::StoppedClocks]);
     assert!(found.contains("early"), "{found}");
 }
 
 #[test]
 fn detects_an_unauthenticated_client_that_is_granted_access() {
-    let found = first_finding(Canary::SkippedAuthentication, &[Feature::Users]);
+    let found = first_finding(Canary::SkippedAuthentication, 20, &[Feature::Users]);
     assert!(found.contains("stranger"), "{found}");
 }
