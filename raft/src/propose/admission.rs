@@ -10,6 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::errors::ProposeError;
 use crate::limits;
 
+/// The number of commands by which repairs and alarms may exceed the limit.
+const RESERVE_COMMANDS: usize = 1024;
+
 /// Counts the commands that this member has admitted and not yet finished. Clones share the counts.
 #[derive(Clone, Default)]
 pub(crate) struct Admission {
@@ -89,6 +92,12 @@ impl Admission {
         Ok(permit)
     }
 
+    /// Returns whether there is room above the limit. It is bounded, because clients send alarms.
+    pub(crate) fn has_reserve(&self) -> bool {
+        let commands_max = self.counts.commands_max.load(Ordering::Relaxed);
+        self.commands() < commands_max.saturating_add(RESERVE_COMMANDS)
+    }
+
     /// Returns the number of admitted commands that have not finished.
     pub(crate) fn commands(&self) -> usize {
         self.counts.commands.load(Ordering::Relaxed)
@@ -116,6 +125,15 @@ mod tests {
         assert!(admission.admit(1, false).is_ok());
         drop(permits);
         assert_eq!((admission.commands(), admission.bytes()), (0, 0));
+    }
+
+    #[test]
+    fn the_reserve_above_the_limit_is_bounded() {
+        let admission = Admission::default();
+        admission.set_limits(10, 1000);
+        let attempts = (0..5000).map(|_| admission.admit(1, admission.has_reserve()));
+        let _permits: Vec<Permit> = attempts.flatten().collect();
+        assert_eq!(admission.commands(), 10 + RESERVE_COMMANDS);
     }
 
     #[test]

@@ -113,7 +113,8 @@ impl Batcher {
         }
         let urgent = matches!(command.request, Some(command::Request::LeaseRevoke(_)));
         let bytes = command.encoded_len();
-        let permit = self.shared.admission.admit(bytes, urgent || is_upkeep(&command))?;
+        let uses_reserve = is_upkeep(&command) && self.shared.admission.has_reserve();
+        let permit = self.shared.admission.admit(bytes, urgent || uses_reserve)?;
         let queued = QueuedCommand { command, term, bytes, permit };
         let mut queue = self.shared.queue.lock();
         if urgent {
