@@ -248,7 +248,11 @@ async fn remove(member: &Member, id: MemberId) -> Result<LogId, MemberChangeFail
 async fn promote(member: &Member, id: MemberId) -> Result<LogId, MemberChangeFailure> {
     let change = MemberChange::Promote { id };
     // Compat: the learner's progress is checked before the number of started members.
-    member.consensus().check_change(&change).await?;
+    match member.consensus().check_change(&change).await {
+        // The change itself waits until the learner's data mark is recorded.
+        Err(MembershipError::Busy) => {}
+        checked => checked?,
+    }
     check_started(member, FutureVoters::WithPromoted)?;
     commit_change(member, change).await
 }

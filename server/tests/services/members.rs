@@ -136,6 +136,27 @@ async fn a_learner_added_through_a_follower_serves_only_local_reads_until_promot
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promotion_waits_until_the_data_mark_of_the_learner_is_recorded() {
+    let network = MemoryNetwork::new();
+    // The leader records marks once in each heartbeat interval.
+    let timers = "--heartbeat-interval 1000 --election-timeout 5000";
+    let nodes = support::cluster_on(&network, 1, timers).await;
+    let version = || nodes[0].member.reader().state_machine_version();
+    let has_marks = || async { (version() >= store::limits::IDENTITY_VERSION).then_some(()) };
+    eventually("the cluster records marks", has_marks).await;
+    let added = add(&nodes[0], &peer_url(1), true).await.expect("added");
+    let id = added.member.expect("the one added").id;
+    let _learner = support::join_with(&network, 2, id, timers).await;
+    let promoted = eventually("the learner catches up", || async {
+        match promote(&nodes[0], id).await {
+            Err(behind) if behind.code() == Code::FailedPrecondition => None,
+            other => Some(other),
+        }
+    });
+    promoted.await.expect("promoted");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_leader_transfers_leadership_first_and_its_attributes_are_deleted() {
     let nodes = support::cluster_with(3, NO_STRICT_RECONFIG).await;
     let (leader, others) = leader_and_followers(&nodes).await;
