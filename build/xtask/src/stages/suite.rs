@@ -139,7 +139,8 @@ impl Runner {
         match self {
             Self::Program(name) => Ok(root.join("bin").join(name)),
             Self::Script => Ok(PathBuf::from("env")),
-            Self::Xtask => std::env::current_exe().context("finding xtask itself"),
+            // The build of the tests replaces this file, so `current_exe` names a deleted one.
+            Self::Xtask => Ok(target(root).join("debug/xtask")),
             Self::TestBuild(name) => {
                 // With the features of `cargo test`, cargo reuses what it compiled for the tests.
                 let build =
