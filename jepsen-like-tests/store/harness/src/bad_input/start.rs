@@ -128,6 +128,7 @@ impl StartSite {
         let folder = self.folder.display().to_string();
         word.replace("{dir}", &folder)
             .replace("{client}", &format!("http://127.0.0.1:{}", self.ports[0]))
+            .replace("{tls-client}", &format!("https://127.0.0.1:{}", self.ports[0]))
             .replace("{peer}", &format!("http://127.0.0.1:{}", self.ports[1]))
     }
 

@@ -391,7 +391,7 @@ pub(super) const CASES: &[StartCase] = &[
             &[
                 "--cert-file={dir}/one.pem",
                 "--key-file={dir}/two.key",
-                "--listen-client-urls=https://127.0.0.1:1",
+                "--listen-client-urls={tls-client}",
             ],
             Both(1, "tls: private key does not match public key"),
         ),
@@ -404,7 +404,7 @@ pub(super) const CASES: &[StartCase] = &[
             &[
                 "--cert-file={dir}/one.key",
                 "--key-file={dir}/one.key",
-                "--listen-client-urls=https://127.0.0.1:1",
+                "--listen-client-urls={tls-client}",
             ],
             EngramOnly(1, "tls: failed to find any PEM data in certificate input"),
         ),
@@ -418,7 +418,7 @@ pub(super) const CASES: &[StartCase] = &[
                 "--cert-file={dir}/one.pem",
                 "--key-file={dir}/one.key",
                 "--trusted-ca-file={dir}/one.key",
-                "--listen-client-urls=https://127.0.0.1:1",
+                "--listen-client-urls={tls-client}",
             ],
             EngramOnly(1, "there is no CA certificate in it"),
         ),
