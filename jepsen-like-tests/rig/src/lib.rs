@@ -7,6 +7,8 @@
 //! Must not know: Engram's messages, or any of its crates outside `platform/`.
 
 #[cfg(feature = "servers")]
+pub mod campaign;
+#[cfg(feature = "servers")]
 pub mod certificates;
 pub mod generated;
 #[cfg(feature = "servers")]

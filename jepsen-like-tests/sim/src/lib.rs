@@ -29,7 +29,6 @@
 //! time.
 
 mod administrator;
-mod campaign;
 mod canary;
 mod clients;
 mod clock;
@@ -71,7 +70,6 @@ mod verdict;
 mod watchers;
 mod world;
 
-pub use campaign::Campaign;
 pub use canary::Canary;
 pub use clients::rpc_name;
 pub use features::{Feature, FeatureOverrides};

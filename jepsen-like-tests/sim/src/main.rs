@@ -1,17 +1,18 @@
 //! The command line of the simulation: runs seeds, and reports the failing seeds and how to repeat
 //! them.
 //!
-//! This file handles only threads, files and terminal output; the library implements the runs.
+//! This file handles only threads and terminal output; the library implements the runs.
 #![expect(clippy::print_stdout, reason = "a command-line program prints its results")]
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
-use clap::Parser;
-use engram_sim::{Campaign, Canary, FeatureOverrides, RunOutcome, Settings, run};
+use anyhow::{Result, anyhow};
+use clap::{Parser, ValueEnum as _};
+use engram_sim::{Canary, FeatureOverrides, RareState, RunOutcome, Settings, run};
 use parking_lot::Mutex;
-use tokio::time::Instant;
+use rig::campaign::{Slice, SliceLimits};
 
 /// Simulates a cluster under faults in a single deterministic process.
 #[derive(Debug, Parser)]
@@ -59,10 +60,16 @@ const ALL: &str = "18446744073709551615";
 const SEEDS: u64 = 50;
 
 impl SimArguments {
-    /// Returns the greatest number of seeds to run.
-    fn count(&self) -> u64 {
+    fn limits(&self) -> SliceLimits {
         let usual = if self.seed.is_some() { 1 } else { SEEDS };
-        self.seeds.unwrap_or(if self.campaign.is_some() { u64::MAX } else { usual })
+        let is_campaign = self.campaign.is_some();
+        SliceLimits {
+            first_seed: self.seed.unwrap_or(1),
+            seeds_max: self.seeds.or((!is_campaign).then_some(usual)),
+            time_max: is_campaign.then(|| Duration::from_secs(self.minutes.saturating_mul(60))),
+            until_found: self.until_found,
+            campaign: self.campaign.clone(),
+        }
     }
 
     fn replay(&self, seed: u64) -> String {
@@ -76,79 +83,33 @@ impl SimArguments {
     }
 }
 
-/// The progress of this invocation, which all threads share.
-struct SliceProgress<'a> {
-    arguments: &'a SimArguments,
-    campaign: Campaign,
-    began: Instant,
-    started: u64,
-    passed: u64,
-    failed: u64,
-}
-
-impl SliceProgress<'_> {
-    /// Returns the next seed and whether to run it twice, or `None` if the slice is over.
-    fn take_seed(&mut self) -> Option<(u64, bool)> {
-        let arguments = self.arguments;
-        let minutes = self.began.elapsed().as_secs() / 60;
-        let is_over = self.started >= arguments.count()
-            || (arguments.until_found && self.failed > 0)
-            || (arguments.campaign.is_some() && minutes >= arguments.minutes);
-        self.started += 1;
-        (!is_over).then(|| (self.campaign.take_seed(), self.started <= arguments.twice))
-    }
-
-    fn record(&mut self, outcome: &RunOutcome) -> Result<()> {
-        match outcome.findings.is_empty() {
-            true => self.passed += 1,
-            false => self.failed += 1,
-        }
-        self.campaign.record(outcome);
-        print(self.arguments, outcome);
-        let done = self.passed + self.failed;
-        let total = self.arguments.count();
-        if done.is_multiple_of(10) && done < total {
-            let of_total = if total == u64::MAX { String::new() } else { format!(" of {total}") };
-            println!("{done}{of_total} seeds, {} failed", self.failed);
-        }
-        let Some(path) = &self.arguments.campaign else { return Ok(()) };
-        durable::replace(path, &self.campaign.to_string())
-            .with_context(|| format!("cannot write {}", path.display()))
-    }
-}
-
 fn main() -> Result<ExitCode> {
     let arguments = &SimArguments::parse();
-    let mut campaign = Campaign::new(arguments.seed.unwrap_or(1));
-    if let Some(path) = &arguments.campaign {
-        let context = || format!("cannot read the campaign in {}", path.display());
-        if let Some(text) = durable::read_if_present(path).with_context(context)? {
-            campaign = text.parse::<Campaign>().with_context(context)?;
-        }
-    }
-    let began = Instant::now();
-    let progress =
-        Mutex::new(SliceProgress { arguments, campaign, began, started: 0, passed: 0, failed: 0 });
+    let slice = Mutex::new(Slice::begin(arguments.limits())?);
     std::thread::scope(|scope| {
-        let spawn = |_| scope.spawn(|| run_seeds(arguments, &progress));
+        let spawn = |_| scope.spawn(|| run_seeds(arguments, &slice));
         let threads = Vec::from_iter((0..arguments.threads.clamp(1, 64)).map(spawn));
         threads
             .into_iter()
             .try_for_each(|it| it.join().map_err(|_| anyhow!("a run has panicked"))?)
     })?;
-    let SliceProgress { campaign, passed, failed, .. } = progress.into_inner();
+    let mut slice = slice.into_inner();
+    let failures = slice.finish(RareState::value_variants())?;
     if arguments.campaign.is_some() || arguments.verbose {
-        print!("{campaign}");
+        print!("{slice}");
     }
-    let failures = if arguments.campaign.is_some() { campaign.failures() } else { Vec::new() };
     failures.iter().for_each(|failure| println!("the campaign fails: {failure}"));
-    println!("suite sim: {passed} passed, {failed} failed");
-    Ok(if failed == 0 && failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    println!("suite sim: {} passed, {} failed", slice.passed, slice.failed);
+    let has_passed = slice.failed == 0 && failures.is_empty();
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn run_seeds(arguments: &SimArguments, progress: &Mutex<SliceProgress<'_>>) -> Result<()> {
-    loop {
-        let Some((seed, twice)) = progress.lock().take_seed() else { return Ok(()) };
+fn run_seeds(arguments: &SimArguments, slice: &Mutex<Slice>) -> Result<()> {
+    let take_seed = || {
+        let mut slice = slice.lock();
+        Some((slice.take_seed()?, slice.started <= arguments.twice))
+    };
+    while let Some((seed, twice)) = take_seed() {
         let settings = Settings {
             seed,
             canary: arguments.canary,
@@ -159,8 +120,22 @@ fn run_seeds(arguments: &SimArguments, progress: &Mutex<SliceProgress<'_>>) -> R
         if twice && let Some(difference) = engram_sim::first_difference(&outcome, &run(&settings)) {
             outcome.findings.push(difference);
         }
-        progress.lock().record(&outcome)?;
+        record(arguments, &mut slice.lock(), &outcome)?;
     }
+    Ok(())
+}
+
+fn record(arguments: &SimArguments, slice: &mut Slice, outcome: &RunOutcome) -> Result<()> {
+    print(arguments, outcome);
+    match outcome.findings.is_empty() {
+        true => slice.record_pass(outcome.seed, outcome.reached.keys())?,
+        false => slice.record_failure()?,
+    }
+    let done = slice.passed + slice.failed;
+    if done.is_multiple_of(10) {
+        println!("{done} seeds, {} failed", slice.failed);
+    }
+    Ok(())
 }
 
 fn print(arguments: &SimArguments, outcome: &RunOutcome) {

@@ -1,8 +1,6 @@
 //! Tests of complete simulation runs: the runs pass, are reproducible, and detect injected bugs.
 
-use engram_sim::{
-    Campaign, Canary, Feature, RareState, RunOutcome, Settings, first_difference, run,
-};
+use engram_sim::{Canary, Feature, RareState, RunOutcome, Settings, first_difference, run};
 
 fn run_clean(settings: &Settings) -> RunOutcome {
     let outcome = run(settings);
@@ -45,25 +43,6 @@ fn clients_see_one_store_while_two_clusters_switch_roles_under_faults() {
         let features = [Moves, Crashes, Partitions, Transfers, Distances];
         assert!(run_clean(&Settings::only(seed, &features)).completed > 0, "seed {seed}");
     }
-}
-
-#[test]
-fn campaign_repeats_failed_and_interrupted_seeds_first_and_requires_the_rare_states() {
-    let mut campaign = Campaign::new(7);
-    assert_eq!([(); 3].map(|()| campaign.take_seed()), [7, 8, 9]);
-    let mut outcome = run(&Settings { canary: Some(Canary::LostSync), ..Settings::only(7, &[]) });
-    campaign.record(&outcome);
-    outcome.seed = 8;
-    outcome.findings.clear();
-    outcome.reached = [(RareState::FaultAtVote, 3)].into();
-    campaign.record(&outcome);
-
-    let mut resumed: Campaign = campaign.to_string().parse().unwrap();
-    let failures = resumed.failures().join("\n");
-    assert!(failures.contains("seed 7") && failures.contains("fault-at-purge"), "{failures}");
-    assert!(!failures.contains("seed 8") && !failures.contains("fault-at-vote"), "{failures}");
-    assert_eq!([(); 3].map(|()| resumed.take_seed()), [7, 9, 10]);
-    assert!("next seed".parse::<Campaign>().is_err());
 }
 
 /// Runs seeds with only the features that the injected bug needs, and returns the first finding.
