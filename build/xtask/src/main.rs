@@ -32,8 +32,8 @@ cargo xtask <command>
   readme [PAGE]   run the command blocks of the documents against bin/engram
                   (--sandbox: of the pages that start containers)
   sim [SEED]      the simulated cluster; --minutes N runs a slice of the campaign
-  planted [--unit-tests] [BUG...]
-                  bugs in a copy of the source: the simulation finds them, unit tests do not
+  planted [--build] [--seeds N] [simulation | histories | BUG...]
+                  plant bugs in a copy of the source, which ordinary seeds must find
   jepsen [ROUNDS] crash rounds against real members
   bench           benchmark Engram against etcd
 ";

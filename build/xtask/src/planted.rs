@@ -1,88 +1,152 @@
-//! Plants bugs in the product's source to test the simulation: it must find each bug, and no unit
-//! test may.
+//! Plants bugs in the product's source to test the fault harnesses, which must find each of them.
 //!
 //! All bugs are planted in one copy of the source under the target directory and built together. An
 //! environment variable enables one of them, so the product itself contains no trace of them.
 //!
-//! Must not know: how the simulation finds them.
+//! Must not know: how a harness finds them.
 
 mod bug;
+mod place;
 mod source_copy;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
+use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
-use bug::PlantedBug;
+use bug::{Finder, PlantedBug, VARIABLE};
 use source_copy::SourceCopy;
 
-/// The number of seeds within which a bug must be found.
-const SEEDS_MAX: &str = "200";
+/// The time within which a bug must be found, in seconds.
+const SEARCH_MAX_S: &str = "1800";
 
-/// The timeout per bug, in seconds. It is needed because a run whose virtual time is stuck never
-/// finishes.
-const BUG_MAX_S: &str = "1200";
+/// The command line of `cargo xtask planted`.
+struct PlantedArguments<'a> {
+    /// The names of bugs or of harnesses. No name selects every bug that must be found.
+    names: Vec<&'a str>,
+    seeds_max: &'a str,
+    builds_only: bool,
+}
 
-/// The directories that may contain a planted bug, each with the cargo arguments for its tests that
-/// start no full member. Those tests must still pass with the bug.
-const UNIT_TESTS: [(&str, &[&str]); 5] = [
-    ("store/", &["-p", "engram-store"]),
-    ("watch/", &["-p", "engram-watch"]),
-    ("raft/", &["-p", "engram-raft", "--lib"]),
-    ("raft/", &["-p", "engram-raft", "--test", "consensus", "log::"]),
-    ("server/", &["-p", "engram-server", "--lib"]),
-];
+impl<'a> PlantedArguments<'a> {
+    fn parse(arguments: &'a [String]) -> Result<Self> {
+        let mut parsed = Self { names: Vec::new(), seeds_max: "1000", builds_only: false };
+        let mut words = arguments.iter().map(String::as_str);
+        while let Some(word) = words.next() {
+            match word {
+                "--build" => parsed.builds_only = true,
+                "--seeds" => {
+                    let number = words.next().filter(|it| it.parse::<u64>().is_ok());
+                    parsed.seeds_max = number.context("--seeds needs a number")?;
+                }
+                _ if word.starts_with("--") => bail!("the options are --build and --seeds N"),
+                _ => parsed.names.push(word),
+            }
+        }
+        Ok(parsed)
+    }
 
-/// Plants the bugs and runs the simulation for each one, or only for the named ones. With
-/// `--unit-tests`, runs the unit tests instead, which must not find them.
+    fn selects(&self, bug: &PlantedBug) -> bool {
+        let selects_all = self.names.is_empty() || self.names.contains(&bug.finder.name());
+        self.names.contains(&bug.name.as_str()) || (selects_all && bug.must_be_found)
+    }
+}
+
+/// Plants the bugs, and lets a harness search for each selected one.
 pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bool> {
-    let (options, names): (Vec<_>, Vec<_>) =
-        arguments.iter().partition(|argument| argument.starts_with("--"));
-    let by_unit_tests = match &options[..] {
-        [] => false,
-        [option] if *option == "--unit-tests" => true,
-        _ => anyhow::bail!("the only option is --unit-tests, not {options:?}"),
-    };
-    let all = PlantedBug::all(root)?;
-    for name in &names {
-        ensure!(all.iter().any(|bug| bug.name == **name), "no planted bug is called {name:?}");
+    let arguments = PlantedArguments::parse(arguments)?;
+    let mut bugs = PlantedBug::all(root)?;
+    for name in &arguments.names {
+        let is_known = bugs.iter().any(|bug| bug.name == *name || bug.finder.name() == *name);
+        ensure!(is_known, "no planted bug or harness is called {name:?}");
     }
-    let copy = SourceCopy::create(root, target, &all)?;
-    let selected = all.iter().filter(|bug| names.is_empty() || names.contains(&&bug.name));
-    let (mut passed, mut failed) = (0, 0);
-    if !by_unit_tests {
-        copy.build_simulation()?;
+    // The bugs that must be found are always planted, so that another selection compiles nothing.
+    bugs.retain(|bug| bug.must_be_found || arguments.selects(bug));
+    let copy = SourceCopy::create(root, target, &bugs)?;
+    bugs.retain(|bug| arguments.selects(bug));
+    let uses = |finder| bugs.iter().any(|bug| bug.finder == finder);
+    if uses(Finder::Simulation) {
+        copy.build("engram-sim")?;
     }
-    println!("{:<26} {:<26} {:<10} finding", "planted bug", "of etcd", "found");
-    for bug in selected {
-        let (is_right, found, message) = match by_unit_tests {
-            true => check_with_unit_tests(&copy, bug)?,
-            false => check_with_simulation(&copy, bug)?,
+    if uses(Finder::Histories) {
+        copy.build("engram")?;
+    }
+    if arguments.builds_only {
+        println!("the programs are in {}", copy.program("").display());
+        return Ok(true);
+    }
+    if uses(Finder::Histories) {
+        copy.build("engram-kubernetes")?;
+    }
+    let mut search = Search { copy, seeds_max: arguments.seeds_max, controls: BTreeMap::new() };
+    let mut failed = 0;
+    println!("{:<40} {:>5} {:>7}  finding", "planted bug", "seed", "seconds");
+    for bug in &bugs {
+        let began = Instant::now();
+        let found = search.find(bug)?;
+        failed += usize::from(found.is_err());
+        let (seed, message) = match found {
+            Ok((seed, message)) => (seed.to_string(), message),
+            Err(reason) => ("none".to_owned(), reason),
         };
-        let of_etcd = bug.of_etcd.as_deref().unwrap_or("-");
-        println!("{:<26} {of_etcd:<26} {found:<10} {message}", bug.name);
-        *(if is_right { &mut passed } else { &mut failed }) += 1;
+        println!("{:<40} {seed:>5} {:>7}  {message}", bug.name, began.elapsed().as_secs());
     }
-    println!("suite planted bugs: {passed} passed, {failed} failed");
+    println!("suite planted bugs: {} passed, {failed} failed", bugs.len() - failed);
     Ok(failed == 0)
 }
 
-/// The result for one bug: whether it is as expected, where the bug was found, and the failure
-/// message.
-type BugVerdict = (bool, String, String);
+/// The first seed that finds a bug and its finding, or the reason why no seed counts.
+type SearchResult = std::result::Result<(u64, String), String>;
 
-/// Runs the simulation, which must find the bug.
-fn check_with_simulation(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
-    let mut command = Command::new("timeout");
-    command.arg(BUG_MAX_S).arg(copy.simulation());
-    let command = command.args(["--seeds", SEEDS_MAX, "--until-found"]);
-    let output = copy.with_bug(command, bug).output().context("running the simulation")?;
-    let output = String::from_utf8_lossy(&output.stdout);
-    Ok(match first_finding(&output) {
-        Some((seed, message)) => (true, format!("seed {seed}"), message.to_owned()),
-        None => (false, "never".to_owned(), output.lines().last().unwrap_or_default().to_owned()),
-    })
+/// Runs ordinary seeds on the planted programs.
+struct Search<'a> {
+    copy: SourceCopy,
+    seeds_max: &'a str,
+    /// Whether a seed of the simulation passes while all bugs are switched off.
+    controls: BTreeMap<u64, bool>,
+}
+
+impl Search<'_> {
+    fn find(&mut self, bug: &PlantedBug) -> Result<SearchResult> {
+        let mut command = self.prepare(bug.finder, 1, self.seeds_max);
+        let output = command.env(VARIABLE, &bug.name).output().context("running the harness")?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        let Some((seed, message)) = first_finding(&text) else {
+            let errors = String::from_utf8_lossy(&output.stderr);
+            let last_line = errors.lines().last().or(text.lines().last()).unwrap_or_default();
+            return Ok(Err(format!("{}: {last_line}", output.status)));
+        };
+        // Only the simulation repeats a seed exactly.
+        if bug.finder == Finder::Simulation && !self.passes_without_bugs(seed)? {
+            return Ok(Err(format!("seed {seed} also fails without the bug: {message}")));
+        }
+        Ok(Ok((seed, message.to_owned())))
+    }
+
+    fn passes_without_bugs(&mut self, seed: u64) -> Result<bool> {
+        if !self.controls.contains_key(&seed) {
+            let output = self.prepare(Finder::Simulation, seed, "1").output();
+            self.controls.insert(seed, output.context("running the simulation")?.status.success());
+        }
+        Ok(self.controls[&seed])
+    }
+
+    /// Returns the command that runs seeds until the first fails, with all bugs switched off.
+    fn prepare(&self, finder: Finder, first_seed: u64, seeds_max: &str) -> Command {
+        let mut command = Command::new("timeout");
+        command.arg(SEARCH_MAX_S).env_remove(VARIABLE);
+        match finder {
+            Finder::Simulation => command.arg(self.copy.program("engram-sim")).arg("--seeds"),
+            Finder::Histories => command
+                .env("ENGRAM_BIN", self.copy.program("engram"))
+                .arg(self.copy.program("engram-kubernetes"))
+                .args(["histories", "--rounds"]),
+        };
+        command.args([seeds_max, "--seed", &first_seed.to_string(), "--until-found"]);
+        command
+    }
 }
 
 /// Returns the lowest failing seed and its first failure message.
@@ -101,30 +165,6 @@ fn first_finding(output: &str) -> Option<(u64, &str)> {
     found.into_iter().min()
 }
 
-/// Checks that the unit tests of the affected crates do not detect a planted bug.
-fn check_with_unit_tests(copy: &SourceCopy, bug: &PlantedBug) -> Result<BugVerdict> {
-    let mut found = Vec::new();
-    for (folder, tests) in UNIT_TESTS {
-        if !bug.files().any(|file| file.starts_with(folder)) {
-            continue;
-        }
-        let mut command = copy.cargo(&["test", "--no-fail-fast"]);
-        let output = copy.with_bug(command.args(tests), bug).output().context("running cargo")?;
-        let (text, errors) = (output.stdout, output.stderr);
-        let text = String::from_utf8_lossy(&text);
-        let failed = text.lines().filter_map(|line| line.strip_suffix(" ... FAILED"));
-        found.extend(failed.filter_map(|line| Some(line.strip_prefix("test ")?.to_owned())));
-        ensure!(
-            output.status.success() || !found.is_empty(),
-            "the tests of {folder} did not run: {}",
-            String::from_utf8_lossy(&errors)
-        );
-    }
-    let is_right = found.is_empty();
-    let place = if is_right { "never" } else { "by tests" };
-    Ok((is_right, place.to_owned(), found.join(", ")))
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
@@ -137,40 +177,41 @@ mod tests {
     }
 
     #[test]
-    fn every_planted_bug_matches_the_source_exactly_once() {
-        let bugs = PlantedBug::all(root()).expect("the files can be read");
-        bug::planted_files(root(), &bugs).expect("each text occurs once");
-        for bug in &bugs {
-            let has_unit_tests =
-                |file: &str| UNIT_TESTS.iter().any(|(folder, _)| file.starts_with(folder));
-            assert!(
-                bug.files().all(has_unit_tests),
-                "{} is in a crate without unit tests",
-                bug.name
-            );
-        }
+    fn bugs_that_must_be_found_can_be_planted_together() {
+        let mut bugs = PlantedBug::all(root()).expect("the files can be read");
+        bugs.retain(|bug| bug.must_be_found);
+        bug::plant(root(), &bugs).expect("each text occurs once");
+        let of_etcd: BTreeSet<_> = bugs.iter().filter_map(|bug| bug.of_etcd.as_deref()).collect();
+        assert!(of_etcd.len() >= 10, "too few of etcd's past bugs are among them: {of_etcd:?}");
     }
 
     #[test]
     fn every_known_fault_can_be_switched_back_on() {
-        let faults = PlantedBug::in_folder(root(), bug::KNOWN_FOLDER).expect("the files are valid");
+        let mut faults = PlantedBug::all(root()).expect("the files can be read");
+        faults.retain(|bug| !bug.must_be_found);
         assert!(!faults.is_empty());
-        let plant = |fault| bug::planted_files(root(), std::slice::from_ref(fault)).err();
+        let plant = |fault| bug::plant(root(), std::slice::from_ref(fault)).err();
         let errors: Vec<_> = faults.iter().filter_map(plant).map(|it| format!("{it:#}")).collect();
         assert!(errors.is_empty(), "{}", errors.join("\n"));
     }
 
     #[test]
-    fn enough_bugs_are_planted_including_known_etcd_bugs() {
+    fn known_fault_is_selected_only_by_its_name() {
         let bugs = PlantedBug::all(root()).expect("the files can be read");
-        let of_etcd: BTreeSet<_> = bugs.iter().filter_map(|bug| bug.of_etcd.as_deref()).collect();
-        assert!(bugs.len() >= 18, "with the canaries of the simulation 30: {}", bugs.len());
-        assert!(of_etcd.len() >= 10, "{of_etcd:?}");
+        let select = |name: &str| {
+            let words = Vec::from_iter(name.split_whitespace().map(str::to_owned));
+            let arguments = PlantedArguments::parse(&words).expect("they are valid");
+            Vec::from_iter(bugs.iter().filter(|bug| arguments.selects(bug)))
+        };
+        let known = bugs.iter().find(|bug| !bug.must_be_found).expect("there is one");
+        assert_eq!(Vec::from_iter(select(&known.name).iter().map(|it| &it.name)), [&known.name]);
+        assert!(select("--seeds 3").iter().all(|bug| bug.must_be_found));
+        assert_eq!(select("simulation").len() + select("histories").len(), select("").len());
     }
 
     #[test]
     fn first_finding_returns_the_lowest_failing_seed() {
-        let output = "seed 9: 1 of 2\n  late\n  plan: x\n10 of 200 seeds, 1 failed\n\
+        let output = "seed 9: 1 of 2\n  late\n  plan: x\n10 seeds, 1 failed\n\
                       seed 8: 1 of 2\n  first\n  second\nsuite sim: 7 passed, 2 failed\n";
         assert_eq!(first_finding(output), Some((8, "first")));
         assert_eq!(first_finding("suite sim: 200 passed, 0 failed\n"), None);

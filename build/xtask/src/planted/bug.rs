@@ -3,9 +3,10 @@
 //! ```text
 //! What the bug is, in a sentence.
 //! etcd: the bug of etcd that it repeats, where it repeats one
+//! test: the scripted test that fails with it, where there is one
 //!
 //! --- raft/src/consensus/read_index.rs
-//!             whole lines of that file, which occur there once
+//!             whole lines of code, which occur once in that file, or else once in its crate
 //! +++
 //!             what stands there instead; PLANTED is true while the bug is switched on
 //! ```
@@ -16,21 +17,50 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use walkdir::WalkDir;
 
-/// The directory that holds the bug files.
-const FOLDER: &str = "jepsen-like-tests/sim/planted";
-/// The directory of the faults that a release had, and that the simulation need not find yet.
-#[cfg(test)]
-pub(crate) const KNOWN_FOLDER: &str = "jepsen-like-tests/sim/planted/known";
+use super::place;
+
 /// The placeholder in replacement text for the expression that is true while the bug is enabled.
 const MARKER: &str = "PLANTED";
+
+/// A harness that searches for planted bugs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Finder {
+    /// The simulation of the store.
+    Simulation,
+    /// The histories at the Kubernetes API.
+    Histories,
+}
+
+impl Finder {
+    /// Returns the word that selects the bugs of this harness.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Simulation => "simulation",
+            Self::Histories => "histories",
+        }
+    }
+
+    fn folder(self) -> &'static str {
+        match self {
+            Self::Simulation => "jepsen-like-tests/sim/planted",
+            Self::Histories => "jepsen-like-tests/kubernetes/planted",
+        }
+    }
+}
 
 /// A planted bug, parsed from its file.
 pub(crate) struct PlantedBug {
     /// The name of the bug, taken from its file name.
     pub(crate) name: String,
+    /// The harness in whose folder the bug lies.
+    pub(crate) finder: Finder,
+    /// False for a bug in the folder `known`, which only a scripted test must find.
+    pub(crate) must_be_found: bool,
     /// The etcd bug that this bug reproduces, if any.
+    #[cfg(test)]
     pub(crate) of_etcd: Option<String>,
     places: Vec<PlantedPlace>,
 }
@@ -43,44 +73,40 @@ struct PlantedPlace {
 }
 
 impl PlantedBug {
-    /// Loads all bugs that the simulation must find, sorted by name.
+    /// Loads all bugs, sorted by name.
     pub(crate) fn all(root: &Path) -> Result<Vec<Self>> {
-        Self::in_folder(root, FOLDER)
-    }
-
-    /// Loads the bugs of one directory, sorted by name.
-    pub(crate) fn in_folder(root: &Path, folder: &'static str) -> Result<Vec<Self>> {
         let mut bugs = Vec::new();
-        for file in std::fs::read_dir(root.join(folder)).context(folder)? {
-            let path = file.context(folder)?.path();
-            if path.extension().is_none_or(|extension| extension != "txt") {
-                continue;
+        for finder in [Finder::Simulation, Finder::Histories] {
+            for file in list_files(root, finder.folder(), "txt") {
+                let text = std::fs::read_to_string(root.join(&file));
+                let bug =
+                    Self::read(Path::new(&file), finder, &text.with_context(|| file.clone())?);
+                bugs.push(bug.context(file)?);
             }
-            let name = path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
-            let text = std::fs::read_to_string(&path).with_context(|| name.clone())?;
-            bugs.push(Self::read(&name, &text).with_context(|| path.display().to_string())?);
         }
         bugs.sort_by(|one, other| one.name.cmp(&other.name));
+        if let Some(pair) = bugs.windows(2).find(|pair| pair[0].name == pair[1].name) {
+            bail!("two planted bugs are called {}", pair[0].name);
+        }
         Ok(bugs)
     }
 
-    fn read(name: &str, text: &str) -> Result<Self> {
+    fn read(file: &Path, finder: Finder, text: &str) -> Result<Self> {
         let mut parts = text.split("\n--- ");
         let head = parts.next().unwrap_or_default();
-        let (of_etcd, what): (Vec<&str>, Vec<&str>) =
-            head.lines().partition(|line| line.starts_with("etcd: "));
-        ensure!(what.iter().any(|line| line.ends_with('.')), "the bug has no description");
+        ensure!(head.lines().any(|line| line.ends_with('.')), "the bug has no description");
         let places = parts.map(parse_place).collect::<Result<Vec<_>>>()?;
         ensure!(!places.is_empty(), "it names no file");
         let is_switched = places.iter().all(|place| place.planted.contains(MARKER));
         ensure!(is_switched, "a text has no {MARKER}: it would be there all the time");
-        let of_etcd = of_etcd.first().and_then(|line| line.strip_prefix("etcd: "));
-        Ok(Self { name: name.to_owned(), of_etcd: of_etcd.map(str::to_owned), places })
-    }
-
-    /// Returns the files that the bug changes.
-    pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
-        self.places.iter().map(|place| place.file.as_str())
+        Ok(Self {
+            name: file.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+            finder,
+            must_be_found: !file.parent().is_some_and(|folder| folder.ends_with("known")),
+            #[cfg(test)]
+            of_etcd: head.lines().find_map(|line| Some(line.strip_prefix("etcd: ")?.to_owned())),
+            places,
+        })
     }
 }
 
@@ -91,57 +117,64 @@ fn parse_place(part: &str) -> Result<PlantedPlace> {
     Ok(PlantedPlace { file: file.to_owned(), lines: whole(lines), planted: whole(planted) })
 }
 
-impl PlantedPlace {
-    /// Puts the planted lines into the file's text.
-    fn plant(&self, text: &str, switch: &str) -> Result<String> {
-        let begins_a_line = |at: &usize| *at == 0 || text.as_bytes()[at - 1] == b'\n';
-        let found = text.match_indices(&self.lines).map(|(at, _)| at).filter(begins_a_line);
-        let found: Vec<usize> = found.collect();
-        let [at] = found[..] else {
-            anyhow::bail!("{} holds these lines {} times:\n{}", self.file, found.len(), self.lines);
-        };
-        let planted = self.planted.replace(MARKER, switch);
-        Ok([&text[..at], &planted, &text[at + self.lines.len()..]].concat())
-    }
+/// Returns the paths, relative to the root, of the files below a folder that have an extension.
+fn list_files(root: &Path, folder: &str, extension: &str) -> Vec<String> {
+    let paths = WalkDir::new(root.join(folder)).into_iter().flatten().map(|it| it.into_path());
+    let wanted = paths.filter(|path| path.extension().is_some_and(|it| it == extension));
+    wanted.filter_map(|path| Some(path.strip_prefix(root).ok()?.to_str()?.to_owned())).collect()
 }
 
 /// Plants the bugs, and returns the new text of each changed file, keyed by its relative path.
-pub(crate) fn planted_files(root: &Path, bugs: &[PlantedBug]) -> Result<BTreeMap<String, String>> {
-    let mut files = BTreeMap::new();
+pub(crate) fn plant(root: &Path, bugs: &[PlantedBug]) -> Result<BTreeMap<String, String>> {
+    let mut source = PlantedSource { root, changed: BTreeMap::new() };
     for bug in bugs {
+        let switch = format!("crate::planted::is_on(\"{}\")", bug.name);
         for place in &bug.places {
-            let text = text_of(root, &mut files, &place.file)?;
-            let switch = format!("crate::planted::is_on(\"{}\")", bug.name);
-            *text = place.plant(text, &switch).with_context(|| bug.name.clone())?;
+            source.plant(place, &switch).with_context(|| format!("planting {}", bug.name))?;
         }
     }
-    let crate_roots: Vec<String> = files.keys().filter_map(|file| crate_root_of(file)).collect();
-    for crate_root in crate_roots {
-        let text = text_of(root, &mut files, &crate_root)?;
+    Ok(source.changed)
+}
+
+/// The source, with the bugs that are planted so far.
+struct PlantedSource<'a> {
+    root: &'a Path,
+    changed: BTreeMap<String, String>,
+}
+
+impl PlantedSource<'_> {
+    fn plant(&mut self, place: &PlantedPlace, switch: &str) -> Result<()> {
+        let (folder, _) = place.file.split_once("/src/").context("the file is in no crate")?;
+        let find_in = |file: String| {
+            let found = place::find(&self.read(&file).unwrap_or_default(), &place.lines);
+            found.into_iter().map(move |bytes| (file.clone(), bytes))
+        };
+        let mut found = Vec::from_iter(find_in(place.file.clone()));
+        if found.is_empty() {
+            let files = list_files(self.root, &format!("{folder}/src"), "rs");
+            found.extend(files.into_iter().flat_map(find_in));
+        }
+        let [(file, bytes)] = &found[..] else {
+            bail!("these lines of {} occur {} times:\n{}", place.file, found.len(), place.lines);
+        };
+        let mut text = self.read(file)?;
+        text.replace_range(bytes.clone(), &place.planted.replace(MARKER, switch));
+        self.changed.insert(file.clone(), text);
+        let crate_root = if folder == "engram" { "main.rs" } else { "lib.rs" };
+        let crate_root = format!("{folder}/src/{crate_root}");
+        let text = self.read(&crate_root)?;
         if !text.ends_with(SWITCH) {
-            text.push_str(SWITCH);
+            self.changed.insert(crate_root, text + SWITCH);
+        }
+        Ok(())
+    }
+
+    fn read(&self, file: &str) -> Result<String> {
+        match self.changed.get(file) {
+            Some(text) => Ok(text.clone()),
+            None => std::fs::read_to_string(self.root.join(file)).with_context(|| file.to_owned()),
         }
     }
-    Ok(files)
-}
-
-/// Returns the root module of the crate that a file belongs to.
-fn crate_root_of(file: &str) -> Option<String> {
-    let (folder, _) = file.split_once("/src/")?;
-    let root = if folder == "engram" { "main.rs" } else { "lib.rs" };
-    Some(format!("{folder}/src/{root}"))
-}
-
-fn text_of<'f>(
-    root: &Path,
-    files: &'f mut BTreeMap<String, String>,
-    file: &str,
-) -> Result<&'f mut String> {
-    if !files.contains_key(file) {
-        let text = std::fs::read_to_string(root.join(file)).with_context(|| file.to_owned())?;
-        files.insert(file.to_owned(), text);
-    }
-    files.get_mut(file).context("it was put there")
 }
 
 /// The environment variable that names the bug to enable.
@@ -164,29 +197,43 @@ mod planted {
 mod tests {
     use super::*;
 
-    const BUG: &str = "It counts too far.\netcd: #1, mended in 3.6.9\n\n--- store/src/a.rs\n\
+    const BUG: &str = "It counts too far.\netcd: #1, fixed in 3.6.9\n\n--- store/src/a.rs\n\
                        \x20   count(1);\n+++\n    count(1 + u64::from(PLANTED));\n";
+    const CODE: &str = "{\n    count(1);\n}\n";
+
+    fn read(text: &str) -> Result<PlantedBug> {
+        PlantedBug::read(Path::new("planted/far.txt"), Finder::Simulation, text)
+    }
+
+    /// Plants the bug in a crate whose files with these names each contain its line.
+    fn plant_in(names: &[&str]) -> Result<BTreeMap<String, String>> {
+        let root = tempfile::tempdir()?;
+        let folder = root.path().join("store/src");
+        std::fs::create_dir_all(&folder)?;
+        std::fs::write(folder.join("lib.rs"), "")?;
+        names.iter().try_for_each(|name| std::fs::write(folder.join(name), CODE))?;
+        plant(root.path(), &[read(BUG)?])
+    }
 
     #[test]
-    fn bug_replaces_whole_lines_that_occur_exactly_once() {
-        let bug = PlantedBug::read("far", BUG).expect("it is one");
-        assert_eq!(bug.of_etcd.as_deref(), Some("#1, mended in 3.6.9"));
-        assert_eq!(bug.files().collect::<Vec<_>>(), ["store/src/a.rs"]);
-        let plant = |text| bug.places[0].plant(text, "on()");
-        let planted = plant("{\n    count(1);\n}\n").expect("one place");
-        assert_eq!(planted, "{\n    count(1 + u64::from(on()));\n}\n");
-        assert!(plant("{\n    count(1);\n    count(1);\n}\n").is_err());
-        assert!(plant("{\n        count(1);\n}\n").is_err(), "more indented: another line");
+    fn bug_is_planted_in_the_named_file_and_its_crate_gets_the_switch() {
+        let planted = "{\n    count(1 + u64::from(crate::planted::is_on(\"far\")));\n}\n";
+        let expected = [("store/src/a.rs", planted), ("store/src/lib.rs", SWITCH)];
+        let expected = expected.map(|(file, text)| (file.to_owned(), text.to_owned()));
+        assert_eq!(plant_in(&["a.rs", "b.rs"]).unwrap(), expected.into());
+        assert!(SWITCH.contains(VARIABLE));
+    }
+
+    #[test]
+    fn bug_follows_its_lines_to_another_file_unless_that_is_ambiguous() {
+        assert!(plant_in(&["b.rs"]).unwrap()["store/src/b.rs"].contains("is_on"));
+        assert!(plant_in(&["b.rs", "c.rs"]).is_err());
+        assert!(plant_in(&[]).is_err());
     }
 
     #[test]
     fn bug_without_a_planted_marker_or_description_is_rejected() {
-        assert!(PlantedBug::read("far", &BUG.replace("PLANTED", "true")).is_err());
-        assert!(PlantedBug::read("far", &BUG.replace("far.", "far")).is_err());
-    }
-
-    #[test]
-    fn switch_module_reads_the_environment_variable() {
-        assert!(SWITCH.contains(VARIABLE));
+        assert!(read(&BUG.replace("PLANTED", "true")).is_err());
+        assert!(read(&BUG.replace("far.", "far")).is_err());
     }
 }

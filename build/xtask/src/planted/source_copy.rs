@@ -12,7 +12,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use walkdir::WalkDir;
 
-use super::bug::{PlantedBug, VARIABLE, planted_files};
+use super::bug::{PlantedBug, plant};
 
 /// The top-level directories that contain no source.
 const NOT_SOURCE: &[&str] = &["target", "bin", "dist", "engram-dev"];
@@ -33,7 +33,7 @@ impl SourceCopy {
     /// Brings the copy up to date.
     pub(crate) fn create(root: &Path, target: &Path, bugs: &[PlantedBug]) -> Result<Self> {
         let folder = target.join("planted/source");
-        let mut changed = planted_files(root, bugs)?;
+        let mut changed = plant(root, bugs)?;
         for (file, renamed) in [
             ("Cargo.toml", rewrite_manifest as fn(&str) -> String),
             ("Cargo.lock", rewrite_lock_file),
@@ -50,33 +50,21 @@ impl SourceCopy {
         Ok(Self { folder, target: target.to_owned(), programs })
     }
 
-    /// Returns a cargo command that runs in the copy.
-    pub(crate) fn cargo(&self, arguments: &[&str]) -> Command {
+    /// Builds a program, with every bug in it and none switched on.
+    pub(crate) fn build(&self, program: &str) -> Result<()> {
         let mut command = Command::new("cargo");
-        command.args(arguments).arg("--locked").current_dir(&self.folder);
+        // Naming one small test gives every dependency the features that it has in `cargo test`.
+        command.args(["build", "--quiet", "--locked", "--workspace", "--test", "wire"]);
+        command.args(["--bin", program]).current_dir(&self.folder);
         command.env("CARGO_BUILD_BUILD_DIR", &self.target).env("CARGO_TARGET_DIR", &self.programs);
-        command
-    }
-
-    /// Enables a bug in the command's environment.
-    pub(crate) fn with_bug<'c>(
-        &self,
-        command: &'c mut Command,
-        bug: &PlantedBug,
-    ) -> &'c mut Command {
-        command.env(VARIABLE, &bug.name)
-    }
-
-    /// Builds the simulation, with every bug in it and none switched on.
-    pub(crate) fn build_simulation(&self) -> Result<()> {
-        let status = self.cargo(&["build", "--quiet", "-p", "engram-sim"]).status();
-        ensure!(status.context("running cargo")?.success(), "the planted source does not compile");
+        let status = command.status().context("running cargo")?;
+        ensure!(status.success(), "the planted source does not compile");
         Ok(())
     }
 
-    /// Returns the path of the simulation binary.
-    pub(crate) fn simulation(&self) -> PathBuf {
-        self.programs.join("debug/engram-sim")
+    /// Returns the path of a program that was built.
+    pub(crate) fn program(&self, name: &str) -> PathBuf {
+        self.programs.join("debug").join(name)
     }
 }
 
