@@ -40,6 +40,20 @@ pub struct ApiHttpResponse {
     pub body: Bytes,
 }
 
+/// The reason why a request got no response.
+#[derive(Debug, thiserror::Error)]
+pub enum SendError {
+    /// The server has not seen the request.
+    #[error("{0:#}")]
+    NotSent(anyhow::Error),
+    /// The connection broke, so the request may take effect.
+    #[error("sending the request")]
+    Broken(#[source] hyper::Error),
+    /// The response is late, so the request may take effect.
+    #[error("no response in {} s", .0.as_secs())]
+    TimedOut(Duration),
+}
+
 /// An HTTPS client for one API server.
 #[derive(Debug)]
 pub struct Client {
@@ -92,8 +106,8 @@ impl Client {
 
     /// Sends a request and reads the whole response.
     ///
-    /// *Errors*: the connection failed, or the response was truncated or timed out. If the server
-    /// had closed the persistent connection, it is reopened once.
+    /// *Errors*: the connection failed, or the response was truncated or timed out. If the
+    /// connection breaks, the request is repeated once, so it may take effect twice.
     pub async fn send(
         &self,
         method: &str,
@@ -101,37 +115,44 @@ impl Client {
         headers: &[(&str, &str)],
         body: Bytes,
     ) -> Result<ApiHttpResponse> {
+        let send = || self.send_once(method, target, headers, body.clone(), RESPONSE_TIMEOUT);
+        let result = match send().await {
+            Err(SendError::Broken(_)) => send().await,
+            result => result,
+        };
+        result.with_context(|| format!("{method} {target}"))
+    }
+
+    /// Sends a request at most once, and reads the whole response within `timeout`.
+    pub async fn send_once(
+        &self,
+        method: &str,
+        target: &str,
+        headers: &[(&str, &str)],
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<ApiHttpResponse, SendError> {
+        let request = self.request(method, target, headers, body).map_err(SendError::NotSent)?;
         let mut idle_connection = self.idle_connection.lock().await;
-        for fresh in [false, true] {
-            let mut sender =
-                match idle_connection.take().filter(|sender| !fresh && !sender.is_closed()) {
-                    Some(sender) => sender,
-                    None => self.connect().await?,
-                };
-            let request = self.request(method, target, headers, body.clone())?;
-            let response = tokio::time::timeout(RESPONSE_TIMEOUT, async {
-                let response = sender.send_request(request).await?;
-                let (head, body) = response.into_parts();
-                let body = body.collect().await?.to_bytes();
-                Ok::<_, hyper::Error>(ApiHttpResponse {
-                    status: head.status,
-                    headers: head.headers,
-                    body,
-                })
-            });
-            match response.await {
-                Ok(Ok(response)) => {
-                    *idle_connection = Some(sender);
-                    return Ok(response);
-                }
-                Ok(Err(error)) if fresh => return Err(error).context("sending the request"),
-                Ok(Err(_)) => {}
-                Err(_) => {
-                    bail!("{method} {target}: no response in {} s", RESPONSE_TIMEOUT.as_secs())
-                }
-            }
-        }
-        bail!("{method} {target}: no response")
+        let mut sender = match idle_connection.take().filter(|sender| !sender.is_closed()) {
+            Some(sender) => sender,
+            None => tokio::time::timeout(timeout, self.connect())
+                .await
+                .context("connecting")
+                .flatten()
+                .map_err(SendError::NotSent)?,
+        };
+        let exchange = async {
+            sender.ready().await?;
+            let (head, body) = sender.send_request(request).await?.into_parts();
+            let body = body.collect().await?.to_bytes();
+            Ok(ApiHttpResponse { status: head.status, headers: head.headers, body })
+        };
+        let response = tokio::time::timeout(timeout, exchange).await;
+        let response = response.map_err(|_| SendError::TimedOut(timeout))?;
+        let response = response.map_err(SendError::Broken)?;
+        *idle_connection = Some(sender);
+        Ok(response)
     }
 
     /// Passes each chunk of a successful response to `read`, without buffering the response.

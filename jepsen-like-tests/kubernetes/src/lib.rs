@@ -19,6 +19,7 @@ pub mod extremes;
 pub(crate) mod fields;
 pub mod front_end;
 pub mod guards;
+pub mod histories;
 pub mod job_handover;
 pub mod kubectl;
 pub mod page;

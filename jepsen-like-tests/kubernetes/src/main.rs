@@ -17,8 +17,8 @@ use engram_kubernetes_harness::process::{self, Programs};
 use engram_kubernetes_harness::record::RecordingMode::{Check, Record, Replay};
 use engram_kubernetes_harness::sides::{Api, Side, Store, WITH_WEBHOOKS};
 use engram_kubernetes_harness::{
-    bench, control_plane, cost, ecosystem, encrypted, extremes, front_end, job_handover, kubectl,
-    page, record, swap, take_over, walk,
+    bench, control_plane, cost, ecosystem, encrypted, extremes, front_end, histories, job_handover,
+    kubectl, page, record, swap, take_over, walk,
 };
 use rig::finish;
 
@@ -160,6 +160,8 @@ enum Suite {
     },
     /// Send the extreme values of every field to `engram dev`.
     Extremes(extremes::ExtremesFlags),
+    /// Check histories at the Kubernetes API, on three API servers under random faults.
+    Histories(histories::HistoryFlags),
     /// Measure the CPU time and memory of large requests.
     Cost(cost::CostFlags),
     /// Print the documentation page that lists the differences from Kubernetes.
@@ -268,15 +270,24 @@ fn main() -> ExitCode {
     }
 }
 
+/// Locates the programs that a suite needs.
+fn find_programs(suite: &Suite) -> Result<Programs> {
+    match suite {
+        Suite::Extremes(_) | Suite::Replay { .. } => Programs::with_peers(&[]),
+        Suite::Histories(flags) => Programs::with_peers(flags.peers()),
+        _ => process::find(),
+    }
+}
+
 async fn run(suite: Suite) -> Result<()> {
-    let programs = match suite {
-        Suite::Page { comparisons } => return print_page(comparisons),
-        Suite::Extremes(_) | Suite::Replay { .. } => Programs::with_peers(&[])?,
-        _ => process::find()?,
-    };
+    if let Suite::Page { comparisons } = suite {
+        return print_page(comparisons);
+    }
+    let programs = find_programs(&suite)?;
     match suite {
         Suite::Page { .. } => Ok(()),
         Suite::Extremes(flags) => extremes::run(&programs, &flags).await,
+        Suite::Histories(flags) => histories::run(&programs, &flags).await,
         Suite::Cost(flags) => cost::run(&programs, &flags).await,
         Suite::Diff { seed, random, manifests, protobuf, only, against } => {
             let (mut scenarios, mut again) = match &manifests {

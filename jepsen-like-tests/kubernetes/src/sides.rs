@@ -261,7 +261,10 @@ pub fn start_api(
         "{TOKEN},admin,admin,\"system:masters\"\n{WORKER_TOKEN},worker,worker\n\
          {MANAGER},{MANAGER},manager\n{SCHEDULER},{SCHEDULER},scheduler\n"
     );
-    std::fs::write(&tokens, users)?;
+    // Another server may be reading the file.
+    if !tokens.exists() {
+        std::fs::write(&tokens, users)?;
+    }
     let key = service_account_key(folder)?;
     let certificates = folder.join(format!("certs-{port}"));
     let mut arguments = vec![

@@ -35,6 +35,8 @@ pub enum Reply {
     /// A raw response: status code, media type and body. `<uid>` in the body is replaced with the
     /// request's UID.
     Raw(u16, String, String),
+    /// The webhook allows the request after this time.
+    AllowAfter(std::time::Duration),
     /// The webhook never responds.
     Hang,
     /// The webhook labels the object at this path through the API server on this port, and allows
@@ -163,6 +165,10 @@ async fn handle(
         Some(Reply::CallBack(port, object)) => {
             let allowed = call_back(port, &object).await.unwrap_or(false);
             (200, "application/json".to_owned(), reviewed(&review, json!({"allowed": allowed})))
+        }
+        Some(Reply::AllowAfter(delay)) => {
+            crate::pause::pause(delay).await;
+            (200, "application/json".to_owned(), reviewed(&review, json!({"allowed": true})))
         }
         Some(Reply::Hang) => std::future::pending().await,
     };

@@ -1,0 +1,178 @@
+//! Each deletion is justified at its revision: a client asked for it, the object's owners are gone
+//! or in foreground deletion, or its namespace or definition is terminating.
+
+use serde_json::Value;
+
+use crate::histories::collection::{namespace_key, owner_key, parent_keys};
+use crate::histories::finding::{Counts, Finding};
+use crate::histories::history::{
+    ApiHistory, Call, FINALIZER, Outcome, Request, WRITTEN_BY, annotation, has_finalizer,
+};
+use crate::histories::store::{Change, StoreHistory, elements, is_terminating, uid};
+
+const RULE: &str = "justified-deletions";
+
+pub(super) fn check(store: &StoreHistory, api: &ApiHistory, counts: &Counts) -> Vec<Finding> {
+    let is_deletion = |call: &&Call| matches!(call.request, Request::Delete { .. });
+    let mut unused = Vec::from_iter(api.calls.iter().filter(is_deletion));
+    let mut findings = Vec::new();
+    for change in store.changes() {
+        let Some(before) = change.before.as_deref() else { continue };
+        let is_encrypted = before.is_null() && namespace_key(&change.key).is_some();
+        if !is_encrypted && annotation(before, WRITTEN_BY).is_empty() {
+            continue;
+        }
+        let after = change.after.as_deref();
+        let name = format!("{} ({}) at {}", change.key, uid(before), change.revision);
+        if has_finalizer(before, FINALIZER)
+            && !after.is_some_and(|it| has_finalizer(it, FINALIZER))
+            && !is_released(api, change, before)
+        {
+            let finding = Finding::new(RULE, format!("no client removed the finalizer of {name}"));
+            findings.push(Finding { binds_kubernetes: !has_server_error(api, change), ..finding });
+        }
+        if is_terminating(before) || after.is_some_and(|it| !is_terminating(it)) {
+            continue;
+        }
+        if let Some(reason) = find_reason(store, change, before) {
+            counts.add(reason, 1);
+        } else if let Some(at) = find_call(&unused, change, before) {
+            unused.swap_remove(at);
+            counts.add("checked deletions by clients", 1);
+        } else {
+            let finding = Finding::new(RULE, format!("nothing justifies the deletion of {name}"));
+            let is_excused = has_server_error(api, change) || has_replaced_parent(store, change);
+            findings.push(Finding { binds_kubernetes: !is_excused, ..finding });
+        }
+    }
+    findings
+}
+
+/// Returns the reason for which the system may delete the object, as the name of a count.
+fn find_reason(store: &StoreHistory, change: &Change, object: &Value) -> Option<&'static str> {
+    let revision = change.revision - 1;
+    if parent_keys(&change.key).any(|key| store.get(&key, revision).is_some_and(is_terminating)) {
+        return Some("checked deletions with a parent");
+    }
+    let owners = elements(&object["metadata"]["ownerReferences"]);
+    let has_let_go = |reference: &Value| {
+        let key = owner_key(&change.key, reference);
+        let is_owner = |it: &Value| reference["uid"] == uid(it);
+        // Another finalizer can keep an owner after its foreground deletion has ended.
+        let earlier = store.changes_of(&key).filter(|it| it.revision <= revision);
+        let mut states = earlier.filter_map(|it| it.after.as_deref());
+        !store.get(&key, revision).is_some_and(is_owner)
+            || states.any(|it| is_owner(it) && has_finalizer(it, "foregroundDeletion"))
+    };
+    (!owners.is_empty() && owners.iter().all(has_let_go)).then_some("checked deletions of garbage")
+}
+
+/// Returns the call that explains the deletion and is of the least use for later deletions.
+fn find_call(calls: &[&Call], change: &Change, object: &Value) -> Option<usize> {
+    let candidates = calls.iter().enumerate().filter_map(|(at, call)| {
+        let Request::Delete { uid: wanted } = &call.request else { return None };
+        let fits = call.key == change.key
+            && call.may_have_caused(change.revision)
+            && wanted.as_ref().is_none_or(|wanted| wanted == uid(object));
+        fits.then_some((wanted.is_none(), call.outcome == Outcome::Unknown, call.ceiling, at))
+    });
+    candidates.min().map(|candidate| candidate.3)
+}
+
+fn is_released(api: &ApiHistory, change: &Change, object: &Value) -> bool {
+    let release = Request::Release { uid: uid(object).to_owned() };
+    api.calls.iter().any(|call| call.request == release && call.may_have_caused(change.revision))
+}
+
+/// Returns whether an earlier removal got a server error, which in kube-apiserver may hide a write.
+fn has_server_error(api: &ApiHistory, change: &Change) -> bool {
+    api.calls.iter().any(|call| {
+        matches!(call.request, Request::Delete { .. } | Request::Release { .. })
+            && matches!(call.outcome, Outcome::Rejected(500..))
+            && call.key == change.key
+            && call.floor < change.revision
+    })
+}
+
+/// Returns whether a parent had a predecessor. Kubernetes does not tie a cleanup to a UID.
+fn has_replaced_parent(store: &StoreHistory, change: &Change) -> bool {
+    parent_keys(&change.key).any(|key| {
+        store.changes_of(&key).any(|it| it.after.is_none() && it.revision < change.revision)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::examples::*;
+    use super::*;
+
+    const UNJUSTIFIED: Option<&str> = Some("nothing justifies");
+
+    /// Returns an object that the rule does not judge itself.
+    fn foreign(mut object: Value) -> Value {
+        object["metadata"]["annotations"].take();
+        object
+    }
+
+    #[test]
+    fn the_system_deletes_only_under_a_terminating_parent() {
+        let ending = || foreign(terminating("p", &[]));
+        for (parent, states, expected) in [
+            (NAMESPACE, vec![ending()], None),
+            (DEFINITION, vec![ending()], None),
+            (NAMESPACE, vec![plain("p")], UNJUSTIFIED),
+            (DEFINITION, vec![ending(), GONE, plain("q")], UNJUSTIFIED),
+        ] {
+            let mut writes = Vec::from_iter(states.into_iter().map(|it| (parent, it)));
+            writes.extend([(WIDGET, plain("w")), (WIDGET, GONE)]);
+            assert_verdict(check, &writes, &ApiHistory::default(), expected);
+        }
+    }
+
+    #[test]
+    fn the_collector_deletes_only_the_dependents_of_no_live_owner() {
+        let owner =
+            json!({"apiVersion": "a.histories.test/v1", "kind": "Widget", "name": "w", "uid": "w"});
+        let dependent = object("u", json!({"ownerReferences": [owner]}));
+        for (states, expected) in [
+            (vec![], None),
+            (vec![plain("successor")], None),
+            (vec![terminating("w", &["foregroundDeletion"]), terminating("w", &["f"])], None),
+            (vec![plain("w")], UNJUSTIFIED),
+            (vec![terminating("w", &["orphan"])], UNJUSTIFIED),
+        ] {
+            let mut writes = Vec::from_iter(states.into_iter().map(|it| (WIDGET, it)));
+            writes.extend([(A, dependent.clone()), (A, terminating("u", &["f"]))]);
+            assert_verdict(check, &writes, &ApiHistory::default(), expected);
+        }
+    }
+
+    #[test]
+    fn a_request_explains_one_deletion() {
+        let writes = [(A, plain("u")), (A, GONE), (A, plain("v")), (A, GONE)];
+        let delete = |uid: Option<&str>, during, outcome| {
+            call(A, Request::Delete { uid: uid.map(str::to_owned) }, during, outcome)
+        };
+        let late = || delete(None, [2, 2], Outcome::Unknown);
+        for (calls, expected) in [
+            (vec![late(), delete(None, [2, 3], done(0))], None),
+            (vec![late(), delete(Some("u"), [2, 2], Outcome::Unknown)], None),
+            (vec![late()], UNJUSTIFIED),
+            (vec![late(), delete(None, [4, 5], Outcome::Rejected(409))], UNJUSTIFIED),
+            (vec![late(), delete(Some("u"), [4, 5], done(0))], UNJUSTIFIED),
+        ] {
+            assert_verdict(check, &writes, &with_calls(calls), expected);
+        }
+    }
+
+    #[test]
+    fn only_a_client_removes_its_finalizer() {
+        let writes = [(A, terminating("u", &[FINALIZER])), (A, GONE)];
+        for (uid, expected) in [("u", None), ("v", Some("no client removed"))] {
+            let release = call(A, Request::Release { uid: uid.to_owned() }, [2, 3], done(0));
+            assert_verdict(check, &writes, &with_calls([release]), expected);
+        }
+    }
+}
