@@ -216,7 +216,8 @@ impl Client {
         Ok(request.body(Full::new(body))?)
     }
 
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>> {
+    /// Opens a new connection.
+    pub(crate) async fn connect(&self) -> Result<SendRequest<Full<Bytes>>> {
         let socket = TcpStream::connect(("127.0.0.1", self.port)).await?;
         socket.set_nodelay(true)?;
         let name = ServerName::try_from("127.0.0.1")?;

@@ -8,6 +8,7 @@
 
 use std::cell::RefCell;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 
 use super::draw::Draw;
 use super::finding::{Counts, Finding};
+use super::perturb::Perturber;
 use super::store::StoreHistory;
 use crate::client::Client;
 use crate::pause;
@@ -51,6 +53,8 @@ pub(super) struct Round {
     /// The history that has been read so far. It lags during faults.
     pub(super) store: RefCell<StoreHistory>,
     pub(super) counts: Counts,
+    /// The state of the controllers' proxies, with their log of writes.
+    pub(super) perturber: Arc<Perturber>,
     clients: Vec<Client>,
     findings: RefCell<Vec<Finding>>,
     journal: RefCell<Vec<String>>,
@@ -66,6 +70,7 @@ impl Round {
             programs: programs.clone(),
             folder,
             api,
+            perturber: Arc::new(Perturber::new(&draw)),
             draw,
             clients: ports.iter().map(|&port| Client::new(port, TOKEN)).collect::<Result<_>>()?,
             ports,

@@ -1,0 +1,60 @@
+//! After the faults, the controllers finish all work, and leave nothing half done.
+
+use serde_json::Value;
+
+use super::super::objects::{
+    PREFIX, State, has_finished, has_job_ended, is_tracked, owner_uid, text,
+};
+use super::super::owners::LONG_AGO;
+use crate::histories::finding::Finding;
+use crate::histories::store::{StoreHistory, is_terminating};
+
+const RESOURCES: [&str; 9] = [
+    "deployments",
+    "replicasets",
+    "statefulsets",
+    "jobs",
+    "cronjobs",
+    "pods",
+    "resourceclaims",
+    "persistentvolumeclaims",
+    "minions",
+];
+
+/// Returns the work that is left at the last revision.
+pub(in crate::histories) fn check(store: &StoreHistory) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for resource in RESOURCES {
+        let prefix = format!("{resource}/{PREFIX}");
+        for (change, object) in store.list(&prefix, store.last_revision()) {
+            let state = State { revision: store.last_revision(), ..State::after(store, change) };
+            if let Some(work) = find_work(state, resource, object) {
+                let message = format!("{} {work}; last changed at {}", change.key, change.revision);
+                findings.push(Finding::new("progress", message));
+            }
+        }
+    }
+    findings
+}
+
+fn find_work(state: State<'_>, resource: &str, object: &Value) -> Option<&'static str> {
+    let has_owner = !owner_uid(object).is_empty();
+    Some(match resource {
+        _ if is_terminating(object) => "is still terminating",
+        _ if has_owner && state.find_owner(object).is_none() => "has outlived its owner",
+        "deployments" | "replicasets" | "statefulsets"
+            if !has_owner && !state.is_rolled_out(object) =>
+        {
+            "is not rolled out"
+        }
+        "jobs" if !has_job_ended(object) => "has not ended",
+        "cronjobs" if text(&object["status"]["lastScheduleTime"]) == LONG_AGO => "has not run",
+        "pods" if object["spec"]["restartPolicy"] == "Never" && !has_finished(object) => {
+            "has not finished"
+        }
+        "pods" if is_tracked(object) => "still has the finalizer of its Job",
+        "resourceclaims" if object["status"]["allocation"].is_object() => "is still allocated",
+        "minions" if object["spec"]["podCIDR"].is_null() => "has no pod range",
+        _ => return None,
+    })
+}
