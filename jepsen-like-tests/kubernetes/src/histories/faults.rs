@@ -20,6 +20,7 @@ use super::draw::{Feature, pick};
 use super::gateway::Gateway;
 use super::round::{Round, SERVERS};
 use crate::cluster::MEMBERS;
+use crate::pause::POLL;
 use crate::webhook_server::{Reply, WebhookServer};
 
 const MEMBER_FAULTS: Feature = Feature { name: "member-faults", percent: 60 };
@@ -64,7 +65,7 @@ impl Faults<'_> {
         tokio::try_join!(
             self.repeat(MEMBER_FAULTS, 5_000..20_000, async |it| self.stop_member(it).await),
             self.repeat(QUORUM_LOSS, 10_000..45_000, async |it| self.stop_majority(it).await),
-            self.repeat(SERVER_FAULTS, 6_000..24_000, async |it| self.stop_server(it).await),
+            self.repeat(SERVER_FAULTS, 4_000..18_000, async |it| self.stop_server(it).await),
             self.repeat(LAG, 0..3_000, async |it| self.lag(it, &lagging).await),
             self.repeat(RESETS, 1_000..5_000, async |random| {
                 // A lagging server has the most requests in flight.
@@ -73,7 +74,7 @@ impl Faults<'_> {
                 Ok(())
             }),
             self.repeat(ISOLATION, 5_000..25_000, async |it| self.isolate(it).await),
-            self.repeat(ROLLING_CHANGE, 8_000..35_000, async |it| self.roll(it).await),
+            self.repeat(ROLLING_CHANGE, 5_000..25_000, async |it| self.roll(it).await),
             self.repeat(COMPACTIONS, 2_000..8_000, async |it| self.compact(it).await),
             self.repeat(SLOW_WEBHOOK, 0..1_000, async |it| self.slow_webhook(it).await),
         )?;
@@ -121,11 +122,20 @@ impl Faults<'_> {
     }
 
     async fn stop_server(&self, random: &mut ChaCha8Rng) -> Result<()> {
-        let server = Target::Server(random.random_range(0..SERVERS));
+        let server = random.random_range(0..SERVERS);
         let hold = pick(random, &[Hold::Kill, Hold::Kill, Hold::Terminate, Hold::Pause]);
         let longest_ms = if hold == Hold::Pause { 15_000 } else { 2_000 };
         let time = Duration::from_millis(random.random_range(0..longest_ms));
-        self.hold(&[(server, hold)], time).await
+        self.hold(&[(Target::Server(server), hold)], time).await?;
+        if random.random_ratio(3, 4) {
+            self.wait_for_start(server).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until a server is ready. Without this, a slow machine would rarely have two that are.
+    async fn wait_for_start(&self, server: usize) {
+        while self.cluster.is_starting(server) && self.round.rest(POLL).await {}
     }
 
     async fn lag(&self, random: &mut ChaCha8Rng, lagging: &Cell<usize>) -> Result<()> {
@@ -159,7 +169,8 @@ impl Faults<'_> {
         for server in order {
             self.cluster.change_settings(server);
             self.hold(&[(Target::Server(server), Hold::Terminate)], Duration::from_secs(1)).await?;
-            self.rest(random, 5_000..12_000).await;
+            self.wait_for_start(server).await;
+            self.rest(random, 4_000..12_000).await;
         }
         Ok(())
     }

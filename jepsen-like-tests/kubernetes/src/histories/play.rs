@@ -94,11 +94,19 @@ async fn run_phases(
         let prepared = traffic.caller.history.borrow().calls.len();
         let clock = async {
             pause::pause(length).await;
+            // On a slow machine, the faults last until there is something to check.
+            pause::until("a read and a write succeed under the faults", TIMEOUT, async || {
+                let work = count_successes(&traffic.caller.history.borrow().calls[prepared..]);
+                (!work.contains(&0)).then_some(()).ok_or_else(|| format!("{work:?}"))
+            })
+            .await?;
             round.enter(Phase::Settling);
             Ok(())
         };
         tokio::try_join!(clock, faults.run(), traffic.run(), workloads::run(round))?;
-        check_work(round, &traffic.caller.history.borrow().calls[prepared..]);
+        let [reads, writes] = count_successes(&traffic.caller.history.borrow().calls[prepared..]);
+        round.counts.add("successful reads", reads);
+        round.counts.add("successful writes", writes);
         wait_for_servers(cluster).await?;
         wait_for_controllers(round, gateway).await?;
         traffic.wait_for_caches().await?;
@@ -151,16 +159,12 @@ fn check(round: &Round, history: &ApiHistory) -> Vec<Finding> {
     [rules::check(&round.store.borrow(), history, &round.counts), workloads::check(round)].concat()
 }
 
-/// Reports a round in which no write or no read has succeeded under the faults.
-fn check_work(round: &Round, calls: &[Call]) {
+/// Returns the numbers of successful reads and of successful writes.
+fn count_successes(calls: &[Call]) -> [u64; 2] {
     let done = calls.iter().filter(|call| matches!(call.outcome, Outcome::Done(_)));
     let (reads, writes): (Vec<_>, Vec<_>) =
         done.partition(|call| matches!(call.request, Request::Get(_) | Request::List { .. }));
-    round.counts.add("successful reads", reads.len() as u64);
-    round.counts.add("successful writes", writes.len() as u64);
-    if reads.is_empty() || writes.is_empty() {
-        round.report(Finding::new("round", "the round checked nothing".to_owned()));
-    }
+    [reads.len() as u64, writes.len() as u64]
 }
 
 /// Returns the first panic in each log.
@@ -170,7 +174,8 @@ fn find_panics(round: &Round) -> Result<Vec<Finding>> {
         let path = entry?.path();
         if path.extension().is_some_and(|it| it == "log") {
             let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
-            let panic = log.lines().find(|it| it.contains("panicked") || it.starts_with("panic:"));
+            let panic =
+                log.lines().find(|it| it.contains("panicked at") || it.starts_with("panic:"));
             let describe = |line| Finding::new("process", format!("{}: {line}", path.display()));
             findings.extend(panic.map(describe));
         }

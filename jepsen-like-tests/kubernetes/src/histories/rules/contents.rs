@@ -34,8 +34,12 @@ fn find_fault(
     else {
         return Some(format!("server {server} sent a version that was never stored"));
     };
-    // An encrypted value can only be compared between responses.
-    let stored = Some(strip_envelope(stored)).filter(|it| !it.is_null() && it != object)?;
+    // An encrypted value can only be compared between responses. The same holds for a definition
+    // that kube-apiserver has stored in its old version.
+    if stored.is_null() || stored["apiVersion"] == "apiextensions.k8s.io/v1beta1" {
+        return None;
+    }
+    let stored = Some(strip_envelope(stored)).filter(|it| it != object)?;
     Some(format!(
         "server {server} and the store differ in {}",
         describe_difference(object, &stored)

@@ -99,6 +99,10 @@ impl Actor<'_> {
             return;
         };
         let uid = Some(uid(object)).filter(|uid| !uid.is_empty() && self.random.random());
+        self.delete(collection, name, uid).await;
+    }
+
+    async fn delete(&mut self, collection: Collection, name: &str, uid: Option<&str>) {
         let mut deletion = describe_deletion(collection, name, uid);
         if [MAPS, WIDGETS].contains(&collection) && self.chooses(OWNERS, 2) {
             let policy = pick(&mut self.random, &["Foreground", "Orphan"]);
@@ -134,6 +138,7 @@ impl Actor<'_> {
     }
 
     /// Creates a custom object, and then a dependent of it, which may have a second owner.
+    /// Half of these custom objects are deleted soon afterwards.
     pub(super) async fn create_family(&mut self) {
         let creation = self.random_creation(WIDGETS);
         let Some(owner) = self.send(&creation).await else { return };
@@ -147,6 +152,10 @@ impl Actor<'_> {
         creation.body["metadata"]["ownerReferences"] = references.into();
         self.switch_server();
         self.send(&creation).await;
+        if self.random.random() && self.rest(3_000).await {
+            let name = owner["metadata"]["name"].as_str().unwrap_or_default();
+            self.delete(WIDGETS, name, Some(uid(&owner))).await;
+        }
     }
 
     fn refer_to(&mut self, collection: Collection, owner: &Value) -> Value {
