@@ -4,21 +4,27 @@
 //! A partitioned member neither receives nor sends. Its connections either stay open and silent, as
 //! behind a broken switch, or are closed and refused, as by a machine that is off. All members use
 //! the same addresses, so the kernel's socket table is used to find out which member opened a
-//! connection.
+//! connection. A silent connection keeps its bytes, and delivers them when the partition heals.
+//! Several faults can be active at once, and the bytes from one member to another can be delayed.
 //!
 //! Must not know: what the bytes mean.
 
 use std::io;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+
+use crate::pause::pause;
 
 /// The maximum number of bytes forwarded at a time.
 const CHUNK_BYTES: usize = 64 * 1024;
+/// The maximum number of chunks that are on their way in one direction of a connection.
+const DELAYED_CHUNKS_MAX: usize = 256;
 /// How often the kernel's socket table is searched. The table is read in pieces, so a socket can be
 /// missed while other sockets open and close.
 const TABLE_READS_MAX: usize = 10;
@@ -38,8 +44,12 @@ pub enum Cut {
     CannotConnect(usize),
     /// The member receives nothing on any connection, but the bytes that it sends arrive.
     ReceivesNothing(usize),
+    /// The bytes that the member sends on any connection do not arrive, but it receives.
+    SendsNothing(usize),
     /// The connections between two members deliver nothing.
     Apart(usize, usize),
+    /// The bytes from the first member to the second arrive this much later, on any connection.
+    Delayed(usize, usize, Duration),
 }
 
 /// The member that opened a connection, if it is known, and the member that accepted it.
@@ -54,6 +64,20 @@ impl Cut {
             Self::CannotConnect(member) => ends[0] == Some(member),
             Self::ReceivesNothing(member) => receiver == Some(member),
             Self::Apart(one, other) => ends.contains(&Some(one)) && ends.contains(&Some(other)),
+            Self::SendsNothing(member) => ends.contains(&Some(member)) && receiver != Some(member),
+            Self::Delayed(..) => false,
+        }
+    }
+
+    /// Returns how long this fault delays the bytes for `receiver` on a connection.
+    fn delay(self, ends: ConnectionEnds, receiver: Option<usize>) -> Duration {
+        match self {
+            Self::Delayed(from, to, delay)
+                if ends.contains(&Some(from)) && receiver == Some(to) =>
+            {
+                delay
+            }
+            _ => Duration::ZERO,
         }
     }
 
@@ -70,7 +94,7 @@ pub struct PeerProxies {
 }
 
 struct ProxyState {
-    cut_off: watch::Sender<Option<Cut>>,
+    cut_off: watch::Sender<Vec<Cut>>,
     /// The number of connections that were refused.
     refused: watch::Sender<u64>,
     pids: watch::Sender<Vec<Option<u32>>>,
@@ -81,7 +105,8 @@ impl PeerProxies {
     /// which the member listens.
     pub async fn open(ports: &[(u16, u16)]) -> io::Result<Self> {
         let pids = watch::Sender::new(vec![None; ports.len()]);
-        let (cut_off, refused) = (watch::Sender::new(None), watch::Sender::new(0));
+        let cut_off = watch::Sender::new(Vec::new());
+        let refused = watch::Sender::new(0);
         let ends = Arc::new(ProxyState { cut_off, refused, pids });
         let mut listeners = JoinSet::new();
         for (member, (called, listens)) in ports.iter().enumerate() {
@@ -98,7 +123,12 @@ impl PeerProxies {
 
     /// Applies a network fault, or heals the network if `cut` is `None`.
     pub fn cut_off(&self, cut: Option<Cut>) {
-        self.ends.cut_off.send_replace(cut);
+        self.set_cuts(Vec::from_iter(cut));
+    }
+
+    /// Replaces the active network faults.
+    pub fn set_cuts(&self, cuts: Vec<Cut>) {
+        self.ends.cut_off.send_replace(cuts);
     }
 
     /// Refuses a member's connections, and waits until the other members have tried to connect
@@ -115,7 +145,7 @@ impl PeerProxies {
 async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<ProxyState>) {
     let mut connections = JoinSet::new();
     while let Ok((stream, caller)) = listener.accept().await {
-        if *ends.cut_off.borrow() == Some(Cut::Refused(to)) {
+        if ends.cut_off.borrow().contains(&Cut::Refused(to)) {
             ends.refused.send_modify(|calls| *calls += 1);
             continue;
         }
@@ -140,8 +170,8 @@ async fn listen(listener: TcpListener, to_port: u16, to: usize, ends: Arc<ProxyS
 }
 
 /// Waits until connections between these members are refused.
-async fn wait_until_refused(mut cut_off: watch::Receiver<Option<Cut>>, members: ConnectionEnds) {
-    let refuses = |cut: &Option<Cut>| cut.is_some_and(|cut| cut.closes(members));
+async fn wait_until_refused(mut cut_off: watch::Receiver<Vec<Cut>>, members: ConnectionEnds) {
+    let refuses = |cuts: &Vec<Cut>| cuts.iter().any(|cut| cut.closes(members));
     if cut_off.wait_for(refuses).await.is_err() {
         // The sender is dropped with the cluster, which also stops this task.
         std::future::pending::<()>().await;
@@ -153,7 +183,7 @@ async fn forward(
     from: TcpStream,
     to_port: u16,
     members: ConnectionEnds,
-    mut cut_off: watch::Receiver<Option<Cut>>,
+    mut cut_off: watch::Receiver<Vec<Cut>>,
 ) -> io::Result<()> {
     wait_for_line(&mut cut_off, members, members[1]).await?;
     let to = TcpStream::connect(("127.0.0.1", to_port)).await?;
@@ -171,25 +201,46 @@ async fn forward_one_way(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     (members, receiver): (ConnectionEnds, Option<usize>),
-    mut cut_off: watch::Receiver<Option<Cut>>,
+    mut cut_off: watch::Receiver<Vec<Cut>>,
 ) -> io::Result<()> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        let read = from.read(&mut chunk).await?;
-        wait_for_line(&mut cut_off, members, receiver).await?;
-        if read == 0 {
-            return to.shutdown().await;
+    let (queue, mut queued) = mpsc::channel(DELAYED_CHUNKS_MAX);
+    let mut cuts_at_arrival = cut_off.clone();
+    let receive = async {
+        let mut chunk = vec![0; CHUNK_BYTES];
+        loop {
+            let read = from.read(&mut chunk).await?;
+            wait_for_line(&mut cut_off, members, receiver).await?;
+            let delay: Duration =
+                cut_off.borrow().iter().map(|cut| cut.delay(members, receiver)).sum();
+            let delayed = (Instant::now() + delay, chunk[..read].to_vec());
+            if queue.send(delayed).await.is_err() || read == 0 {
+                return Ok(());
+            }
         }
-        to.write_all(&chunk[..read]).await?;
-    }
+    };
+    let deliver = async {
+        while let Some((arrival, chunk)) = queued.recv().await {
+            let wait = arrival.saturating_duration_since(Instant::now());
+            if !wait.is_zero() {
+                pause(wait).await;
+            }
+            wait_for_line(&mut cuts_at_arrival, members, receiver).await?;
+            if chunk.is_empty() {
+                break;
+            }
+            to.write_all(&chunk).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(receive, deliver).map(drop)
 }
 
 async fn wait_for_line(
-    cut_off: &mut watch::Receiver<Option<Cut>>,
+    cut_off: &mut watch::Receiver<Vec<Cut>>,
     members: ConnectionEnds,
     receiver: Option<usize>,
 ) -> io::Result<()> {
-    let is_there = |cut: &Option<Cut>| cut.is_none_or(|cut| !cut.blocks(members, receiver));
+    let is_there = |cuts: &Vec<Cut>| !cuts.iter().any(|cut| cut.blocks(members, receiver));
     cut_off.wait_for(is_there).await.map(drop).map_err(io::Error::other)
 }
 
@@ -233,6 +284,29 @@ mod tests {
                      1: 0100007F:A000 0100007F:0002 01 0:0 00:0 0 0 0 4711 1";
         assert_eq!(find_inode(table, (0xA000, 2)), Some("4711"));
         assert_eq!(find_inode(table, (0xA000, 3)), None);
+    }
+
+    #[tokio::test]
+    async fn delay_applies_to_one_direction_and_combines_with_a_cut() {
+        const DELAY: Duration = Duration::from_millis(200);
+        let server = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let listens = server.local_addr().expect("bound").port();
+        let called = crate::free_ports(1).expect("a port")[0];
+        let proxies = PeerProxies::open(&[(called, listens), (0, 1)]).await.expect("open");
+        proxies.set_pid(1, Some(std::process::id()));
+        let mut client =
+            TcpStream::connect(("127.0.0.1", called)).await.expect("the proxy accepts");
+        let (mut stream, _) = server.accept().await.expect("connected");
+        proxies.set_cuts(vec![Cut::Delayed(1, 0, DELAY), Cut::SendsNothing(0)]);
+        let began = Instant::now();
+        stream.write_all(b"b").await.expect("written");
+        client.write_all(b"a").await.expect("written");
+        assert_eq!(stream.read_u8().await.expect("read"), b'a');
+        assert!(began.elapsed() >= DELAY);
+        let mut held = std::pin::pin!(client.read_u8());
+        assert!(futures::poll!(&mut held).is_pending());
+        proxies.set_cuts(vec![Cut::Delayed(1, 0, Duration::from_secs(3600))]);
+        assert_eq!(crate::pause::in_time("the held byte", held).await.expect("read"), b'b');
     }
 
     #[tokio::test]
