@@ -12,6 +12,12 @@ pub enum Promise {
     /// Transactions over several keys take effect in a single order that is consistent with real
     /// time.
     StrictlySerializable,
+    /// No write takes effect twice.
+    WriteOnce,
+    /// A write that was not accepted, or was rejected, never takes effect.
+    FailedWriteHasNoEffect,
+    /// A transaction that only compares sees every write that was acknowledged before it began.
+    ComparisonIsCurrent,
     /// The store's revision never decreases.
     RevisionRises,
     /// Each response shows the store as it was at the response's revision.
@@ -30,6 +36,10 @@ pub enum Promise {
     LeaseLives,
     /// A lease that has ended cannot be renewed.
     LeaseEnds,
+    /// A lock has at most one holder.
+    LockExclusive,
+    /// A lock has at most one holder, even after a failed `Lock` call with the same lease.
+    RepeatedLockExclusive,
     /// A jump of a member's wall clock neither ends nor prolongs a lease.
     LeaseIgnoresClock,
     /// A member with damaged files either fails or returns correct values.
@@ -42,9 +52,12 @@ pub enum Promise {
 
 impl Promise {
     /// All guarantees, in declaration order.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 20] = [
         Self::OneOrder,
         Self::StrictlySerializable,
+        Self::WriteOnce,
+        Self::FailedWriteHasNoEffect,
+        Self::ComparisonIsCurrent,
         Self::RevisionRises,
         Self::ResponsesMatchRevision,
         Self::WatchBegins,
@@ -54,6 +67,8 @@ impl Promise {
         Self::ProgressCovers,
         Self::LeaseLives,
         Self::LeaseEnds,
+        Self::LockExclusive,
+        Self::RepeatedLockExclusive,
         Self::LeaseIgnoresClock,
         Self::DamageDetected,
         Self::MembersAgree,
@@ -70,6 +85,11 @@ impl Promise {
             Self::StrictlySerializable => {
                 "Transactions over several keys are strictly serializable"
             }
+            Self::WriteOnce => "No write takes effect twice",
+            Self::FailedWriteHasNoEffect => {
+                "A write that was not accepted or was rejected never takes effect"
+            }
+            Self::ComparisonIsCurrent => "A transaction that only compares is linearizable",
             Self::RevisionRises => "The revision never falls",
             Self::ResponsesMatchRevision => {
                 "A response shows the store as of the response's revision"
@@ -81,6 +101,8 @@ impl Promise {
             Self::ProgressCovers => "A progress notification comes after what it covers",
             Self::LeaseLives => "A lease lives on while it is renewed in time",
             Self::LeaseEnds => "A lease that has ended cannot be renewed",
+            Self::LockExclusive => "A lock has one holder at a time",
+            Self::RepeatedLockExclusive => "A lock has one holder after a Lock call was repeated",
             Self::LeaseIgnoresClock => "A jump of the wall clock neither ends nor prolongs a lease",
             Self::DamageDetected => "A member with damaged files returns no wrong value",
             Self::MembersAgree => "All members hold the same data",

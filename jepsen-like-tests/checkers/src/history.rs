@@ -89,6 +89,17 @@ pub struct StoreChange {
     pub value: Option<String>,
 }
 
+impl Operation {
+    /// Returns the value that the request asked to put.
+    #[must_use]
+    pub fn written_value(&self) -> Option<&str> {
+        match &self.action {
+            ClientAction::Write { value } | ClientAction::Swap { value, .. } => Some(value),
+            ClientAction::Read { .. } | ClientAction::Delete { .. } => None,
+        }
+    }
+}
+
 impl ClientAction {
     /// Returns whether the action may have changed the key.
     #[must_use]

@@ -46,6 +46,16 @@ pub struct LeaseRecord {
     pub revoked_ns: Option<u64>,
 }
 
+impl LeaseRecord {
+    /// Returns the time until which the renewals guarantee that the lease is alive, unless a client
+    /// revokes it.
+    #[must_use]
+    pub fn alive_until_ns(&self) -> u64 {
+        let until_ns = self.renewals.iter().map(LeaseRenewal::alive_until_ns).max();
+        until_ns.unwrap_or(0).saturating_sub(CLOCK_SLACK_NS)
+    }
+}
+
 /// Checks a lease and returns the violation, if any.
 ///
 /// `gone` holds the time and revision at which a watch reported the key's deletion, or `None` if

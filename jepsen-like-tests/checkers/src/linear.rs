@@ -63,7 +63,7 @@ const HEAD: usize = 0;
 impl<'a> OrderSearch<'a> {
     fn new(operations: &'a [Operation]) -> Self {
         let mut values: Vec<&str> =
-            operations.iter().filter_map(|op| written(&op.action)).collect();
+            operations.iter().filter_map(Operation::written_value).collect();
         values.sort_unstable();
         values.dedup();
         let mut ends: Vec<(u64, bool, usize)> = Vec::with_capacity(operations.len() * 2);
@@ -216,13 +216,6 @@ impl<'a> OrderSearch<'a> {
                 self.remaining += 1;
             }
         }
-    }
-}
-
-fn written(action: &ClientAction) -> Option<&str> {
-    match action {
-        ClientAction::Write { value } | ClientAction::Swap { value, .. } => Some(value),
-        ClientAction::Read { .. } | ClientAction::Delete { .. } => None,
     }
 }
 

@@ -70,12 +70,16 @@ impl Order {
     /// Returns how many times the key was deleted.
     #[must_use]
     pub fn deletes(&self, key: &str) -> usize {
-        let states = self.by_key.get(key).map_or(&[][..], Vec::as_slice);
-        states.iter().filter(|(_, value)| value.is_none()).count()
+        self.changes_of(key).iter().filter(|(_, value)| value.is_none()).count()
+    }
+
+    /// Returns each change of the key as its revision and its value, which a deletion lacks.
+    pub(crate) fn changes_of(&self, key: &str) -> &[(i64, Option<String>)] {
+        self.by_key.get(key).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the key's value as of the revision.
-    fn at(&self, key: &str, revision: i64) -> Option<ReadValue> {
+    pub(crate) fn at(&self, key: &str, revision: i64) -> Option<ReadValue> {
         let states = self.by_key.get(key)?;
         let until = states.partition_point(|(at, _)| *at <= revision);
         let (mod_revision, value) = states.get(until.checked_sub(1)?)?;
@@ -155,25 +159,40 @@ fn lost_change_message(what: &str, revision: i64, found: Option<&StoreChange>) -
     format!("An acknowledged {what} is lost: revision {revision} holds {found}.")
 }
 
+/// The highest revision that any response had shown, at each time.
+pub(crate) struct NewestResponses<'a>(Vec<(u64, &'a Operation)>);
+
+impl<'a> NewestResponses<'a> {
+    pub(crate) fn new(operations: &'a [Operation]) -> Self {
+        let mut returned: Vec<(u64, &Operation)> =
+            operations.iter().filter_map(|op| op.returned_ns.map(|at| (at, op))).collect();
+        returned.sort_unstable_by_key(|(at, _)| *at);
+        // Replace each entry with the operation that had returned the highest revision by then.
+        let mut newest: Option<&Operation> = None;
+        for (_, operation) in &mut returned {
+            if newest.is_none_or(|newest| newest.revision < operation.revision) {
+                newest = Some(*operation);
+            }
+            *operation = newest.unwrap_or(*operation);
+        }
+        Self(returned)
+    }
+
+    /// Returns the operation with the highest revision among those that returned before this time.
+    pub(crate) fn before(&self, at_ns: u64) -> Option<&'a Operation> {
+        let earlier = self.0.partition_point(|(at, _)| *at < at_ns);
+        Some(self.0.get(earlier.checked_sub(1)?)?.1)
+    }
+}
+
 /// Finds responses whose revision is lower than one that was returned before their request was
 /// sent.
 fn check_real_time(operations: &[Operation]) -> Vec<Finding> {
-    let mut returned: Vec<(u64, &Operation)> =
-        operations.iter().filter_map(|op| op.returned_ns.map(|at| (at, op))).collect();
-    returned.sort_unstable_by_key(|(at, _)| *at);
-    // Replace each entry with the operation that had returned the highest revision by that time.
-    let mut newest: Option<&Operation> = None;
-    for (_, operation) in &mut returned {
-        if newest.is_none_or(|newest| newest.revision < operation.revision) {
-            newest = Some(*operation);
-        }
-        *operation = newest.unwrap_or(*operation);
-    }
+    let newest = NewestResponses::new(operations);
     let completed = operations.iter().filter(|operation| operation.returned_ns.is_some());
     completed
         .filter_map(|operation| {
-            let earlier = returned.partition_point(|(at, _)| *at < operation.invoked_ns);
-            let (_, known) = returned.get(earlier.checked_sub(1)?)?;
+            let known = newest.before(operation.invoked_ns)?;
             (operation.revision < known.revision).then(|| Finding {
                 promise: Promise::RevisionRises,
                 text: format!(
