@@ -10,13 +10,21 @@ use serde::Deserialize;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::http_client;
 use crate::process::POLL;
+
+const STATE_PATH: &str = "/engram/state";
 
 /// The response body of `GET /engram/state`.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 struct StatePage {
     applied_index: u64,
     digest: String,
+}
+
+/// Returns whether the member at `url` has a state digest, as Engram does and etcd does not.
+pub(crate) async fn is_served(url: &str) -> Result<bool> {
+    Ok(http_client::send_request(url, "GET", STATE_PATH, "", &[]).await?.code != 404)
 }
 
 /// Waits until all members have the same applied index, and returns a description if their digests
@@ -40,7 +48,7 @@ pub async fn disagreement(urls: &[String], timeout: Duration) -> Result<Option<S
 }
 
 async fn state(url: &str) -> Result<StatePage> {
-    let body = get(url, "/engram/state").await?;
+    let body = get(url, STATE_PATH).await?;
     serde_json::from_str(&body).with_context(|| format!("{url}/engram/state returned {body:?}"))
 }
 

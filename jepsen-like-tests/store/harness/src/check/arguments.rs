@@ -37,7 +37,7 @@ pub struct CheckArguments {
     /// Number of cluster members [default: 3]
     #[arg(long, conflicts_with = "endpoints", help_heading = "With --binary")]
     pub(super) members: Option<usize>,
-    /// Number of rounds, each with one fault [default: each kind of fault once]
+    /// Number of rounds, each with up to four faults [default: one for each kind of fault]
     #[arg(long, conflicts_with = "endpoints", help_heading = "With --binary")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) rounds: Option<u64>,

@@ -1,7 +1,7 @@
-//! Runs fault injection rounds on a cluster that the harness starts. A round sends traffic, injects
-//! a fault, heals it, sends more traffic, and runs every checker.
+//! Runs fault injection rounds on a cluster that the harness starts, for `check` and for `rounds`.
+//! A round sends traffic, injects faults, heals them, sends more traffic, and runs every checker.
 //!
-//! Invariants: the first rounds inject each selected fault once. A cluster that served and then
+//! Invariants: the first rounds begin with each selected fault once. A cluster that served and then
 //! stops serving is a finding, not a harness error.
 //!
 //! Must not know: how a checker decides.
@@ -13,25 +13,41 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use checkers::finding::{Finding, Promise};
 use clap::ValueEnum as _;
-use rand::{Rng as _, SeedableRng as _};
+use proto::etcdserverpb::DeleteRangeRequest;
+use rand::SeedableRng as _;
+use rand::seq::IndexedRandom as _;
 use rand_chacha::ChaCha8Rng;
+use services::etcdserverpb::kv_client::KvClient;
 
 use super::faults::ClusterFault;
-use super::judge;
 use super::leader_track::LeaderTrack;
 use super::own_cluster::{ClusterPlan, OwnCluster};
+use super::rare_states::{RareState, RareStates};
 use super::report::{CheckReport, RoundReport};
-use super::traffic::{Evidence, Traffic, TrafficPlan};
-use crate::pause;
-use crate::process::POLL;
-use crate::rounds::wait_for_acknowledged;
+use super::schedule::Schedule;
+use super::traffic::{self, Evidence, Traffic, TrafficPlan};
+use super::{injector, judge};
+use crate::rounds::load::RoundLoad;
+use crate::rounds::{RECOVERY_DEADLINE, wait_for_acknowledged, wait_for_new_write};
+use crate::{digest, pause};
 
-/// The number of clients that read and write.
-const CLIENTS: usize = 6;
+/// The number of steady clients that read and write, and the pause of each between two operations.
+const CLIENTS: (usize, Duration) = (6, Duration::from_millis(10));
 /// The number of writes that must be acknowledged before a fault, and again after it is healed.
 const WRITES_AROUND_FAULT: u64 = 100;
 /// The minimum duration of a round, so that leases expire during it.
 const ROUND_MIN: Duration = Duration::from_secs(4);
+/// The store is emptied after this many rounds, so that large values never fill its quota.
+const ROUNDS_PER_CLEARING: u64 = 20;
+
+/// The guarantees that Engram gives and etcd does not.
+///
+/// *Source*: in etcd 3.7.3, `IsTxnSerializable` in `server/etcdserver/txn/txn.go` is true for a
+/// transaction without operations, so a member compares its own old state. `Mutex.Lock` in
+/// `client/v3/concurrency/mutex.go`, which serves `Lock`, deletes its key after a failed wait
+/// without any condition, even if a repeated call holds the lock with that key by then.
+const NOT_PROMISED_BY_ETCD: [Promise; 2] =
+    [Promise::ComparisonIsCurrent, Promise::RepeatedLockExclusive];
 
 /// The cluster to start and the faults to inject into it.
 #[derive(Debug, Clone)]
@@ -44,7 +60,7 @@ pub(super) struct FaultInjectionPlan {
 }
 
 impl FaultInjectionPlan {
-    /// Returns the faults that are injected one per round, in the order of the first rounds.
+    /// Returns the faults with which a round can begin, in the order of the first rounds.
     fn round_faults(&self) -> Vec<ClusterFault> {
         let chosen = |fault: &&ClusterFault| match self.faults.is_empty() {
             true => !fault.is_of_machine(),
@@ -66,10 +82,20 @@ impl FaultInjectionPlan {
     fn compacts(&self) -> bool {
         self.faults.is_empty() || self.faults.contains(&ClusterFault::Compact)
     }
+
+    /// Returns the fault with which a round begins.
+    fn draw_fault(&self, number: u64, random: &mut ChaCha8Rng) -> ClusterFault {
+        let faults = self.round_faults();
+        let in_turn = usize::try_from(number).ok().and_then(|number| faults.get(number));
+        // A snapshot takes as long as several other rounds.
+        let weight = |fault: &ClusterFault| if *fault == ClusterFault::Snapshot { 1 } else { 4 };
+        let drawn = faults.choose_weighted(random, weight).ok();
+        in_turn.or(drawn).copied().unwrap_or(ClusterFault::Compact)
+    }
 }
 
-/// Starts a fresh cluster in `folder`, and injects faults round by round. `observe` gets each
-/// round's evidence.
+/// Starts a fresh cluster in `folder`, injects faults round by round, and prints the result of
+/// each. `observe` gets each round's evidence.
 ///
 /// *Errors*: the cluster did not start.
 pub(super) async fn run(
@@ -78,108 +104,183 @@ pub(super) async fn run(
     report: &mut CheckReport,
     observe: &mut dyn FnMut(&Evidence),
 ) -> Result<()> {
-    let mut cluster = plan.start_cluster(folder).await?;
-    let size = cluster.size();
+    let mut runner = RoundRunner::start(plan, folder).await?;
+    let size = runner.cluster.size();
     let program = plan.cluster.program.display();
     let members = if size == 1 { "1 member".to_owned() } else { format!("{size} members") };
-    report.subject = format!("{program}, version {}: {members}", cluster.version);
+    report.subject = format!("{program}, version {}: {members}", runner.cluster.version);
     println!("{}", report.subject);
-    let faults = plan.round_faults();
-    let rounds = plan.rounds.unwrap_or_else(|| faults.len().max(1) as u64);
-    let mut random = ChaCha8Rng::seed_from_u64(plan.seed);
-    let clock = Instant::now();
-    let leaders = LeaderTrack::start(cluster.sites().to_vec(), clock);
-    for number in 0..rounds {
-        let fault = usize::try_from(number).ok().and_then(|number| faults.get(number));
-        let fault = match fault {
-            Some(fault) => *fault,
-            None if faults.is_empty() => ClusterFault::Compact,
-            None => faults[random.random_range(0..faults.len())],
-        };
-        let traffic = TrafficPlan {
-            sites: cluster.sites().to_vec(),
-            clock,
-            prefix: String::new(),
-            seed: plan.seed,
-            round: number,
-            clients: (CLIENTS, Duration::ZERO),
-            is_exclusive: true,
-            compacts: plan.compacts(),
-        };
-        let name = format!("round {}", number + 1);
-        let began_ns = u64::try_from(clock.elapsed().as_nanos())?;
-        let mut round = RoundReport { name, ..RoundReport::default() };
-        let outcome =
-            run_round(&mut cluster, fault, &mut random, traffic, (&mut round, report), observe)
-                .await;
-        round.span_ns = (began_ns, u64::try_from(clock.elapsed().as_nanos())?);
-        let (findings, goes_on) = match outcome {
-            Ok(findings) => (findings, true),
-            Err(error) => {
-                round.action = format!("{} failed", fault.name());
-                round.fault_ns = (round.fault_ns.0.max(began_ns), round.span_ns.1);
-                (vec![unavailability_finding(fault, &error)], false)
-            }
-        };
-        round.findings = findings.len();
+    let leaders = LeaderTrack::start(runner.cluster.sites().to_vec(), runner.clock);
+    while let Some((round, findings)) = runner.run_next(report, observe).await {
         report.add(round, findings);
         report.leaders = leaders.changes();
-        if !goes_on {
-            break;
-        }
     }
     if !report.findings.is_empty() {
-        cluster.save_data();
+        runner.cluster.save_data();
     }
     Ok(())
 }
 
-async fn run_round(
-    cluster: &mut OwnCluster,
-    fault: ClusterFault,
-    random: &mut ChaCha8Rng,
-    traffic: TrafficPlan,
-    (round, report): (&mut RoundReport, &mut CheckReport),
-    observe: &mut dyn FnMut(&Evidence),
-) -> Result<Vec<Finding>> {
-    let began = Instant::now();
-    let mut traffic = Traffic::start(traffic).await?;
-    let load = Arc::clone(&traffic.load);
-    let injected = async {
-        wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault")
-            .await?;
-        round.fault_ns.0 = load.now_ns();
-        let findings;
-        (round.action, findings) = fault.inject_and_heal(cluster, random, &load).await?;
-        round.fault_ns.1 = load.now_ns();
-        wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault")
-            .await?;
-        Ok(findings)
-    };
-    let mut findings = match injected.await {
-        Ok(findings) => findings,
-        Err(error) => {
-            // The timeline shows when the cluster stopped serving.
-            report.plot_responses(&traffic.stop().await?);
-            report.plot_errors(&load);
-            return Err(error);
-        }
-    };
-    while began.elapsed() < ROUND_MIN {
-        pause::pause(POLL).await;
+/// A cluster, and the rounds that remain to be run on it.
+pub(super) struct RoundRunner<'a> {
+    plan: &'a FaultInjectionPlan,
+    pub(super) cluster: OwnCluster,
+    clock: Instant,
+    numbers: std::ops::Range<u64>,
+    /// Whether the last round has paused a member.
+    pub(super) has_paused: bool,
+}
+
+impl<'a> RoundRunner<'a> {
+    pub(super) async fn start(plan: &'a FaultInjectionPlan, folder: &Path) -> Result<Self> {
+        let cluster = plan.start_cluster(folder).await?;
+        let rounds = plan.rounds.unwrap_or_else(|| plan.round_faults().len().max(1) as u64);
+        Ok(Self { plan, cluster, clock: Instant::now(), numbers: 0..rounds, has_paused: false })
     }
-    let evidence = traffic.finish().await;
-    report.plot_errors(&load);
-    let evidence = evidence?;
-    observe(&evidence);
-    round.gap_ns = report.count(&evidence);
-    let differ = judge::check_agreement(cluster.sites(), evidence.last_revision).await?;
-    findings.extend(judge::findings(evidence));
-    findings.extend(differ);
-    report.checked.extend(judge::checked_promises().chain(fault.own_promise()));
-    report.checked.insert(Promise::Serves);
-    report.checked.extend((cluster.size() > 1).then_some(Promise::MembersAgree));
-    Ok(findings)
+
+    /// Runs a round, adds its counts to `report`, and returns its result. Returns `None` after the
+    /// last round, and after a round in which the cluster stopped serving.
+    pub(super) async fn run_next(
+        &mut self,
+        report: &mut CheckReport,
+        observe: &mut dyn FnMut(&Evidence),
+    ) -> Option<(RoundReport, Vec<Finding>)> {
+        let number = self.numbers.next()?;
+        let mut random = ChaCha8Rng::seed_from_u64(self.plan.seed);
+        random.set_stream(number + 1);
+        let fault = self.plan.draw_fault(number, &mut random);
+        self.has_paused = false;
+        let began_ns = self.now_ns();
+        let name = format!("round {}", number + 1);
+        let mut round = RoundReport { name, action: fault.name(), ..RoundReport::default() };
+        let outcome = self.run_round(number, fault, random, (&mut round, report), observe).await;
+        round.span_ns = (began_ns, self.now_ns());
+        let mut findings = outcome.unwrap_or_else(|error| {
+            self.numbers = 0..0;
+            round.action += " failed";
+            round.fault_ns = (round.fault_ns.0.max(began_ns), round.span_ns.1);
+            vec![unavailability_finding(fault, &error)]
+        });
+        if !self.cluster.is_engram {
+            report.take_known(&mut findings, &NOT_PROMISED_BY_ETCD);
+        }
+        round.findings = findings.len();
+        Some((round, findings))
+    }
+
+    async fn run_round(
+        &mut self,
+        number: u64,
+        fault: ClusterFault,
+        mut random: ChaCha8Rng,
+        (round, report): (&mut RoundReport, &mut CheckReport),
+        observe: &mut dyn FnMut(&Evidence),
+    ) -> Result<Vec<Finding>> {
+        if number > 0 && number.is_multiple_of(ROUNDS_PER_CLEARING) {
+            self.clear_store().await?;
+        }
+        let began = Instant::now();
+        let mut traffic = Traffic::start(TrafficPlan {
+            sites: self.cluster.sites().to_vec(),
+            clock: self.clock,
+            prefix: String::new(),
+            seed: self.plan.seed,
+            round: number,
+            clients: CLIENTS,
+            is_exclusive: true,
+            compacts: self.plan.compacts(),
+            is_heavy: true,
+        })
+        .await?;
+        let load = Arc::clone(&traffic.load);
+        let injected = self.inject(fault, &mut random, &load, round, &mut report.counts.rare).await;
+        let mut findings = match injected {
+            Ok(findings) => findings,
+            Err(error) => {
+                // The timeline shows when the cluster stopped serving.
+                report.plot_responses(&traffic.stop().await?.operations);
+                report.plot_errors(&load);
+                return Err(error);
+            }
+        };
+        pause::pause(ROUND_MIN.saturating_sub(began.elapsed())).await;
+        let evidence = traffic.finish().await;
+        report.plot_errors(&load);
+        let evidence = evidence?;
+        observe(&evidence);
+        round.gap_ns = report.count(&evidence);
+        let differ = self.compare_members(evidence.last_revision).await?;
+        report.checked.extend(judge::checked_promises(&evidence).chain(fault.own_promise()));
+        report.checked.insert(Promise::Serves);
+        report.checked.extend((self.cluster.size() > 1).then_some(Promise::MembersAgree));
+        findings.extend(judge::findings(evidence));
+        findings.extend(differ);
+        Ok(findings)
+    }
+
+    /// Injects and heals the faults of a round, between acknowledged writes. Returns the findings
+    /// of the faults' own requests.
+    async fn inject(
+        &mut self,
+        fault: ClusterFault,
+        random: &mut ChaCha8Rng,
+        load: &RoundLoad,
+        round: &mut RoundReport,
+        rare: &mut RareStates,
+    ) -> Result<Vec<Finding>> {
+        let cluster = &mut self.cluster;
+        wait_for_acknowledged(load, WRITES_AROUND_FAULT, "before the fault").await?;
+        let leader = cluster.leader().await?;
+        round.fault_ns.0 = load.now_ns();
+        let mut findings = Vec::new();
+        if fault.can_overlap() {
+            let mut kinds = self.plan.round_faults();
+            kinds.retain(|kind| kind.can_overlap());
+            let schedule = Schedule::draw(random, fault, &kinds, cluster.size(), leader);
+            round.action = schedule.describe();
+            self.has_paused = schedule.faults.iter().any(|it| it.kind == ClusterFault::Pause);
+            injector::run(&schedule, cluster, load, rare).await?;
+        } else {
+            (round.action, findings) = fault.inject_alone(cluster, random, load).await?;
+        }
+        cluster.all_ready().await?;
+        wait_for_new_write(load).await?;
+        round.fault_ns.1 = load.now_ns();
+        wait_for_acknowledged(load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault")
+            .await?;
+        rare.add(RareState::LeaderReplaced, usize::from(cluster.leader().await? != leader));
+        Ok(findings)
+    }
+
+    /// Compares the members' keys and, for Engram, the digests of their whole states.
+    async fn compare_members(&self, revision: i64) -> Result<Option<Finding>> {
+        let sites = self.cluster.sites();
+        let differ = judge::check_agreement(sites, revision).await?;
+        if differ.is_some() || !self.cluster.is_engram {
+            return Ok(differ);
+        }
+        let urls = Vec::from_iter(sites.iter().map(|site| site.access.url().to_owned()));
+        let text = digest::disagreement(&urls, RECOVERY_DEADLINE).await?;
+        Ok(text.map(|text| Finding { promise: Promise::MembersAgree, text, evidence: Vec::new() }))
+    }
+
+    /// Deletes the keys of all earlier rounds, and compacts their history.
+    async fn clear_store(&self) -> Result<()> {
+        let site = &self.cluster.sites()[0];
+        let clear = async || {
+            let all =
+                DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };
+            KvClient::new(site.access.dial().await?).delete_range(all).await?;
+            let revision = traffic::write_through_all(self.cluster.sites(), "cleared").await?;
+            traffic::compact(site, revision, false).await
+        };
+        let attempt = async || clear().await.map_err(|error| format!("{error:#}"));
+        pause::until("emptying the store", RECOVERY_DEADLINE, attempt).await
+    }
+
+    fn now_ns(&self) -> u64 {
+        u64::try_from(self.clock.elapsed().as_nanos()).unwrap_or(u64::MAX)
+    }
 }
 
 fn unavailability_finding(fault: ClusterFault, error: &anyhow::Error) -> Finding {
@@ -204,8 +305,11 @@ mod tests {
 
     #[test]
     fn each_selected_fault_that_suits_the_cluster_size_gets_a_round() {
-        use ClusterFault::{Compact, Cut, Kill, MoveLeader, Pause, PowerLoss, Restart, Snapshot};
-        assert_eq!(plan(3, &[]).round_faults(), [Kill, Pause, Restart, Cut, MoveLeader, Snapshot]);
+        use ClusterFault::{
+            Compact, Cut, Delay, Kill, MoveLeader, Pause, PowerLoss, Restart, Snapshot,
+        };
+        let all = [Kill, Pause, Restart, Cut, Delay, MoveLeader, Snapshot];
+        assert_eq!(plan(3, &[]).round_faults(), all);
         assert_eq!(plan(1, &[PowerLoss, Kill]).round_faults(), [Kill, PowerLoss]);
         assert_eq!(plan(1, &[]).round_faults(), [Kill, Pause, Restart]);
         let chosen = plan(3, &[Compact, Cut]);

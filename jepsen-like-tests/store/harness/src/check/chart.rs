@@ -235,7 +235,7 @@ fn latency_y(latency_ns: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rounds::client::RequestError;
+    use crate::rounds::load::RequestError;
 
     #[test]
     fn the_chart_shows_faults_violations_leaders_and_outcomes() {

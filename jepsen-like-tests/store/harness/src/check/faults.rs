@@ -1,13 +1,14 @@
-//! The faults that are injected into a cluster while clients use it.
+//! The kinds of faults that are injected into a cluster while clients use it, and the injection of
+//! those that need a round for themselves.
 //!
 //! Invariants: a fault that could not be injected fails the run. After a fault, all members are
-//! running, connected and serving.
+//! running and connected.
 //!
 //! Must not know: what is checked.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use checkers::finding::{Finding, Promise};
 use clap::ValueEnum;
 use futures::StreamExt as _;
@@ -21,13 +22,8 @@ use super::own_cluster::OwnCluster;
 use super::site::Site;
 use crate::pause;
 use crate::process::{Member, POLL};
-use crate::rounds::client::RoundLoad;
-use crate::rounds::{wait_for_acknowledged, wait_for_new_write};
+use crate::rounds::load::RoundLoad;
 
-/// The duration of a fault that leaves the cluster without a quorum.
-const WITHOUT_QUORUM: Duration = Duration::from_millis(700);
-/// The number of writes that must be acknowledged during a fault that leaves a quorum.
-const WRITES_MEANWHILE: u64 = 40;
 /// The count and concurrency of the small writes that force a snapshot. etcd keeps 5000 log entries
 /// for lagging members, regardless of its flags.
 const SMALL: (usize, usize) = (5_400, 32);
@@ -43,14 +39,16 @@ const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(30);
 /// A kind of fault that can be injected into a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ClusterFault {
-    /// Send SIGKILL to one member, or to all members at once
+    /// Send SIGKILL to one member, or to several at once
     Kill,
-    /// Pause one member with SIGSTOP, and resume it once the others accept writes
+    /// Pause members with SIGSTOP, and resume them
     Pause,
     /// Stop one member with SIGTERM, then start it again
     Restart,
-    /// Partition one member from the others
+    /// Partition members from the others, in one direction or in both
     Cut,
+    /// Delay the bytes between members, differently in each direction
+    Delay,
     /// Transfer leadership to another member
     MoveLeader,
     /// Partition one member until it needs a snapshot
@@ -84,7 +82,13 @@ impl ClusterFault {
 
     /// Returns whether the fault can be injected into a cluster of this size.
     pub(super) fn fits(self, size: usize) -> bool {
-        size >= 3 || !matches!(self, Self::Cut | Self::MoveLeader | Self::Snapshot | Self::BitFlip)
+        use ClusterFault::{BitFlip, Cut, Delay, MoveLeader, Snapshot};
+        size >= 3 || !matches!(self, Cut | Delay | MoveLeader | Snapshot | BitFlip)
+    }
+
+    /// Returns whether the fault is a part of a schedule, in which it overlaps with other faults.
+    pub(super) fn can_overlap(self) -> bool {
+        !self.is_of_machine() && !matches!(self, Self::Snapshot | Self::Compact)
     }
 
     /// Returns whether this is a disk or clock fault. Such faults are injected only on request.
@@ -119,10 +123,9 @@ impl ClusterFault {
         texts.into_iter().map(|text| Finding { promise, text, evidence: Vec::new() }).collect()
     }
 
-    /// Injects the fault into a member chosen with `random`, waits for writes to succeed despite
-    /// it, and heals it. Returns a description of the action, and the findings of the fault's own
-    /// requests.
-    pub(super) async fn inject_and_heal(
+    /// Injects a fault that cannot overlap into a member chosen with `random`, and heals it.
+    /// Returns a description of the action, and the findings of the fault's own requests.
+    pub(super) async fn inject_alone(
         self,
         cluster: &mut OwnCluster,
         random: &mut ChaCha8Rng,
@@ -131,45 +134,8 @@ impl ClusterFault {
         let leader = cluster.leader().await?;
         let follower = (leader + random.random_range(1..cluster.size().max(2))) % cluster.size();
         let at = if random.random_bool(0.6) { leader } else { follower };
-        let name = cluster.sites()[at].name.clone();
-        let target = if at == leader { format!("{name}, the leader") } else { name };
         let mut found = Vec::new();
         let done = match self {
-            Self::Kill if random.random_bool(0.3) => {
-                (0..cluster.size()).try_for_each(|at| cluster.kill(at))?;
-                (0..cluster.size()).try_for_each(|at| cluster.start_member(at))?;
-                "killed all members at once".to_owned()
-            }
-            Self::Kill => {
-                cluster.kill(at)?;
-                run_degraded(cluster, load).await?;
-                cluster.start_member(at)?;
-                format!("killed {target}")
-            }
-            Self::Restart => {
-                cluster.stop(at).await?;
-                run_degraded(cluster, load).await?;
-                cluster.start_member(at)?;
-                format!("restarted {target}")
-            }
-            Self::Pause => {
-                cluster.freeze(at)?;
-                let result = run_degraded(cluster, load).await;
-                cluster.thaw(at)?;
-                result?;
-                format!("paused {target}")
-            }
-            Self::Cut => {
-                cluster.cut_off(Some(Cut::Silent(at)));
-                let result = run_degraded(cluster, load).await;
-                cluster.cut_off(None);
-                result?;
-                format!("cut off {target}")
-            }
-            Self::MoveLeader => {
-                cluster.move_leader(leader, follower).await?;
-                format!("made {} the leader", cluster.sites()[follower].name)
-            }
             Self::Snapshot => force_snapshot(cluster, follower).await?,
             Self::Compact => "compacted all the time".to_owned(),
             Self::PowerLoss => cluster.target(at, random, load, &mut found).lose_power().await?,
@@ -180,12 +146,11 @@ impl ClusterFault {
             Self::SlowDisk => cluster.target(at, random, load, &mut found).slow_disk().await?,
             Self::BitFlip => cluster.target(at, random, load, &mut found).flip_bits().await?,
             Self::ClockJump => cluster.target(at, random, load, &mut found).jump_clock().await?,
+            _ => bail!("the fault `{}` needs a schedule", self.name()),
         };
         if self.is_of_machine() {
             cluster.refresh_members().await?;
         }
-        cluster.all_ready().await?;
-        wait_for_new_write(load).await?;
         Ok((done, self.to_findings(found)))
     }
 }
@@ -198,17 +163,6 @@ async fn force_snapshot(cluster: &OwnCluster, follower: usize) -> Result<String>
         true => format!("sent {name} a snapshot"),
         false => format!("let {name} lag far behind; it needed no snapshot"),
     })
-}
-
-/// Lets the load run for a while with one member unavailable.
-async fn run_degraded(cluster: &OwnCluster, load: &RoundLoad) -> Result<()> {
-    if cluster.size() < 3 {
-        pause::pause(WITHOUT_QUORUM).await;
-        return Ok(());
-    }
-    wait_for_new_write(load).await?;
-    wait_for_acknowledged(load, load.acknowledged() + WRITES_MEANWHILE, "with one member down")
-        .await
 }
 
 /// Forces a snapshot: partitions a follower, writes until the other members have truncated the

@@ -23,8 +23,8 @@ use super::report::CheckReport;
 use super::traffic::Evidence;
 use crate::pause;
 use crate::process::Programs;
-use crate::rounds::client::RoundLoad;
 use crate::rounds::lists::{ListClients, ListIsolation};
+use crate::rounds::load::RoundLoad;
 use crate::rounds::{RECOVERY_DEADLINE, verdict};
 
 /// The negative controls: each deliberately wrong isolation level, with the anomaly that it must
@@ -38,6 +38,8 @@ const CONTROLS: [(ListIsolation, AnomalyKind); 3] = [
 /// its anomaly has occurred.
 const CONTROL_COMMITS: u64 = 60;
 const CONTROL_TIMEOUT: Duration = Duration::from_mins(3);
+/// The number of keys of each round whose histories Porcupine gets.
+const HISTORIES_PER_ROUND: usize = 16;
 
 /// Runs the suite, prints its pass count, and fails if any part failed.
 pub async fn run(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
@@ -81,8 +83,11 @@ async fn record_and_compare(
     let mut record = |evidence: &Evidence| {
         // If the changes are out of order, skip this history: the round itself reports that.
         if let Ok(order) = revision::Order::of_some_keys(&evidence.order.changes()) {
-            let by_key = verdict::split_by_key(&order, evidence.operations.clone());
-            histories.extend(by_key.into_values());
+            let by_key = verdict::split_by_key(&order, evidence.keys.operations.clone());
+            // Most keys of the crowd have few operations. The longest histories are the hardest.
+            let mut of_round = Vec::from_iter(by_key.into_values());
+            of_round.sort_by_key(|history| std::cmp::Reverse(history.len()));
+            histories.extend(of_round.into_iter().take(HISTORIES_PER_ROUND));
         }
     };
     broken_cluster::run(plan, &folder.join("rounds"), &mut report, &mut record).await?;

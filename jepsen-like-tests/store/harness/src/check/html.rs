@@ -66,6 +66,7 @@ fn summary(report: &CheckReport) -> String {
         let (keys, transactions) =
             (report.counts.describe(), report.counts.describe_transactions());
         let _ = writeln!(part, "<p>Checked: {keys}.<br>Transactions: {transactions}.</p>");
+        let _ = writeln!(part, "<p>Reached: {}.</p>", report.counts.rare);
     }
     part
 }
@@ -76,6 +77,9 @@ fn verdicts(report: &CheckReport) -> String {
     for promise in Promise::ALL {
         let (class, verdict) = match violated.get(&promise).map(Vec::len) {
             Some(count) => ("broken", format!("<a href=\"#{promise:?}\">violated ({count})</a>")),
+            None if report.known.contains_key(&promise) => {
+                ("unchecked", format!("known fault of etcd ({})", report.known[&promise]))
+            }
             None if report.checked.contains(&promise) => ("right", "passed".to_owned()),
             None => ("unchecked", "not checked".to_owned()),
         };
@@ -191,7 +195,7 @@ mod tests {
     use checkers::finding::Finding;
 
     use super::*;
-    use crate::rounds::client::RequestError;
+    use crate::rounds::load::RequestError;
 
     /// Returns a report of rounds with violations, which has `text` in every field.
     fn report_of(text: &str, rounds: u64) -> CheckReport {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use checkers::finding::{Finding, Promise};
-use checkers::{lease, list_append, revision, watch_record};
+use checkers::{lease, list_append, lock, revision, watch_record};
 use proto::etcdserverpb::HashKvRequest;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 
@@ -19,17 +19,24 @@ use crate::rounds::verdict;
 /// How long members may take to converge on the same data after writes have stopped.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the guarantees that [`findings`] checks.
-pub(super) fn checked_promises() -> impl Iterator<Item = Promise> {
+/// Returns the guarantees that [`findings`] checks with this evidence.
+pub(super) fn checked_promises(evidence: &Evidence) -> impl Iterator<Item = Promise> {
     use Promise::{DamageDetected, LeaseIgnoresClock, MembersAgree, Serves};
-    let others = [DamageDetected, LeaseIgnoresClock, MembersAgree, Serves];
-    Promise::ALL.into_iter().filter(move |promise| !others.contains(promise))
+    Promise::ALL.into_iter().filter(|promise| match promise {
+        DamageDetected | LeaseIgnoresClock | MembersAgree | Serves => false,
+        Promise::FailedWriteHasNoEffect => !evidence.keys.failed.is_empty(),
+        Promise::ComparisonIsCurrent => !evidence.keys.comparisons.is_empty(),
+        Promise::LockExclusive => !evidence.holds.is_empty(),
+        Promise::RepeatedLockExclusive => evidence.holds.iter().any(|hold| hold.failed_calls > 0),
+        _ => true,
+    })
 }
 
 /// Returns all violations in a round. The findings for each guarantee are in the order of their
 /// discovery.
 pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
-    let Evidence { operations, transactions, watches, leases, order, last_revision, .. } = evidence;
+    let Evidence { keys, transactions, watches, leases, holds, order, last_revision, .. } =
+        evidence;
     let anomalies = list_append::check(&transactions);
     let mut findings = Vec::from_iter(anomalies.into_iter().map(|anomaly| anomaly.finding));
     let changes = order.changes();
@@ -45,11 +52,10 @@ pub(super) fn findings(evidence: Evidence) -> Vec<Finding> {
     for lease_record in &leases {
         findings.extend(lease::check(lease_record, order.delete_of(&lease_record.key)));
     }
+    let deletion = |hold: &lock::LockHold| order.delete_after(&hold.lease.key, hold.revision);
+    findings.extend(lock::findings(&holds, deletion));
     match revision::Order::of_some_keys(&changes) {
-        Ok(order) => {
-            findings.extend(revision::findings(&order, &operations));
-            findings.extend(verdict::unlinearizable(&order, operations));
-        }
+        Ok(order) => findings.extend(verdict::check_keys(&order, keys)),
         Err(text) => findings.push(Finding {
             promise: Promise::RevisionRises,
             text: format!("The store's changes are not in order: {text}."),

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
-use services::etcdserverpb::kv_client::KvClient;
 use tokio::sync::watch;
 
 use super::arguments::CheckArguments;
@@ -21,7 +20,7 @@ use super::report::CheckReport;
 use super::running_cluster;
 use super::scenarios::Scenario;
 use crate::process::Programs;
-use crate::rounds::client;
+use crate::rounds::requests::KeyCaller;
 
 /// The scenarios of a short run, each of which takes a second or two.
 const SHORT: [Scenario; 2] = [Scenario::WatchFromDelete, Scenario::EarlyProgress];
@@ -134,8 +133,8 @@ async fn check_prefix_isolation(program: &Path, folder: &Path) -> Result<()> {
     let plan = ClusterPlan { program: program.to_owned(), flags: Vec::new(), size: 1 };
     let cluster = OwnCluster::start(&plan, folder).await?;
     let site = &cluster.sites()[0];
-    let mut kv = KvClient::new(site.access.dial().await?);
-    client::write(&mut kv, "checked", "unrelated".to_owned()).await?;
+    let mut keys = KeyCaller::new(site.access.dial().await?);
+    keys.write("checked", "unrelated").await?;
     let arguments = CheckArguments::for_endpoint(site.access.url(), PREFIX);
     let (sites, prefix) = running_cluster::prepare(&arguments).await?;
     let (_never, interrupted) = watch::channel(false);
@@ -146,7 +145,7 @@ async fn check_prefix_isolation(program: &Path, folder: &Path) -> Result<()> {
     ensure!(report.findings.is_empty(), "{}", report.summary());
     ensure!(running_cluster::count(site, PREFIX).await? == 0, "the prefix was not removed");
     ensure!(running_cluster::count(site, "checked").await? == 1, "an unrelated key was deleted");
-    client::write(&mut kv, "checked/unrelated", "unrelated".to_owned()).await?;
+    keys.write("checked/unrelated", "unrelated").await?;
     ensure!(running_cluster::prepare(&arguments).await.is_err(), "a prefix in use was accepted");
     Ok(())
 }

@@ -16,93 +16,115 @@ use proto::etcdserverpb::{
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use tokio::task::JoinHandle;
-use tonic::Request;
 
-use super::site::Site;
 use crate::access::ClientChannel;
-use crate::pause;
-use crate::rounds::client::RoundLoad;
+use crate::pause::pause;
+use crate::rounds::load::RoundLoad;
+use crate::rounds::requests::{CallOptions, put};
 
 /// The number of leases in a round.
 const LEASES: usize = 6;
 /// The requested TTL. A server may grant a longer TTL.
 const TTL_S: i64 = 2;
-/// How long a client waits for a response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const CALL: CallOptions = CallOptions { timeout: Duration::from_secs(2), requires_leader: false };
 /// The number of renewals by a client that then lets its lease expire.
 const RENEWALS_BEFORE_EXPIRY: usize = 1;
 
-/// Starts the clients. Each client finishes soon after the load has stopped.
-pub(super) fn start(sites: &[Site], load: &Arc<RoundLoad>) -> Vec<JoinHandle<Option<LeaseRecord>>> {
-    (0..LEASES)
-        .map(|number| {
-            let sites: Vec<_> =
-                sites.iter().cycle().skip(number).take(sites.len()).cloned().collect();
-            let (load, key) = (Arc::clone(load), format!("{}lease{number}", load.prefix()));
-            let renewals = if number % 2 == 0 { usize::MAX } else { RENEWALS_BEFORE_EXPIRY };
-            tokio::spawn(async move {
-                let mut client = LeaseUser { sites, load, site_index: 0 };
-                // If the client got no lease, there is nothing to check.
-                client.hold(key, renewals).await.ok()
-            })
-        })
-        .collect()
+/// The connections of a client, which it uses in turn.
+#[derive(Clone)]
+pub(super) struct RoundRobin {
+    connections: Vec<ClientChannel>,
+    turn: usize,
 }
 
-struct LeaseUser {
-    sites: Vec<Site>,
+impl RoundRobin {
+    pub(super) fn new(connections: &[ClientChannel], turn: usize) -> Self {
+        Self { connections: connections.to_vec(), turn }
+    }
+
+    pub(super) fn take_turn(&mut self) -> ClientChannel {
+        self.turn += 1;
+        self.connections[self.turn % self.connections.len()].clone()
+    }
+}
+
+/// A lease, and the responses to its grant and its renewals.
+pub(super) struct LeaseSession {
     load: Arc<RoundLoad>,
-    site_index: usize,
+    members: RoundRobin,
+    ttl: Duration,
+    pub(super) record: LeaseRecord,
 }
 
-impl LeaseUser {
-    /// Grants a lease, puts a key with it, and renews it up to `renewals` times.
-    async fn hold(&mut self, key: String, renewals: usize) -> Result<LeaseRecord> {
-        let sent_ns = self.load.now_ns();
-        let connection = self.next_connection()?;
-        let grant = with_timeout(LeaseGrantRequest { ttl: TTL_S, id: 0 });
-        let granted = LeaseClient::new(connection.clone()).lease_grant(grant).await?.into_inner();
-        let (id, ttl_s) = (granted.id, u64::try_from(granted.ttl)?);
-        let returned_ns = self.load.now_ns();
-        let renewal = LeaseRenewal { sent_ns, returned_ns, ttl_s };
-        let mut record =
-            LeaseRecord { id, key: key.clone(), renewals: vec![renewal], revoked_ns: None };
-        let put =
-            PutRequest { key: key.into(), value: "held".into(), lease: id, ..Default::default() };
-        KvClient::new(connection).put(with_timeout(put)).await?;
-        let between = Duration::from_secs(ttl_s) / 3;
+impl LeaseSession {
+    pub(super) async fn grant(
+        load: &Arc<RoundLoad>,
+        members: &mut RoundRobin,
+        ttl_s: i64,
+    ) -> Result<Self> {
+        let sent_ns = load.now_ns();
+        let grant = CALL.request(LeaseGrantRequest { ttl: ttl_s, id: 0 });
+        let granted = LeaseClient::new(members.take_turn()).lease_grant(grant).await?.into_inner();
+        let ttl_s = u64::try_from(granted.ttl)?;
+        let renewals = vec![LeaseRenewal { sent_ns, returned_ns: load.now_ns(), ttl_s }];
+        Ok(Self {
+            load: Arc::clone(load),
+            members: members.clone(),
+            ttl: Duration::from_secs(ttl_s),
+            record: LeaseRecord { id: granted.id, renewals, ..LeaseRecord::default() },
+        })
+    }
+
+    /// Renews the lease until `count` renewals were acknowledged. After a failure, the next renewal
+    /// goes to another member, as with real clients.
+    ///
+    /// *Cancellation*: the renewal in flight is not recorded.
+    pub(super) async fn keep_alive(&mut self, count: usize) {
         let mut last = Instant::now();
-        while !self.load.is_stopped() && record.renewals.len() <= renewals {
-            if last.elapsed() >= between {
-                last = Instant::now();
-                // Ignore a failed renewal. The next attempt goes to another member, as with real
-                // clients.
-                record.renewals.extend(self.renew(id).await.ok().flatten());
+        while self.record.renewals.len() <= count {
+            pause((self.ttl / 3).saturating_sub(last.elapsed())).await;
+            last = Instant::now();
+            let sent_ns = self.load.now_ns();
+            let ttl_s = renew(self.members.take_turn(), self.record.id).await;
+            if let Ok(ttl_s @ 1..) = ttl_s.map(|ttl_s| u64::try_from(ttl_s).unwrap_or(0)) {
+                let returned_ns = self.load.now_ns();
+                self.record.renewals.push(LeaseRenewal { sent_ns, returned_ns, ttl_s });
             }
-            pause::pause(between / 10).await;
         }
-        if self.load.is_stopped() {
-            record.revoked_ns = Some(self.load.now_ns());
-            let revoke = with_timeout(LeaseRevokeRequest { id });
-            // Ignore errors: the lease has either expired already or will expire.
-            let _ = LeaseClient::new(self.next_connection()?).lease_revoke(revoke).await;
-        }
-        Ok(record)
     }
 
-    /// Renews the lease. Returns `None` if the lease is gone.
-    async fn renew(&mut self, id: i64) -> Result<Option<LeaseRenewal>> {
-        let sent_ns = self.load.now_ns();
-        let ttl = renew(self.next_connection()?, id).await?;
-        let returned_ns = self.load.now_ns();
-        let ttl_s = u64::try_from(ttl).unwrap_or(0);
-        Ok((ttl_s > 0).then_some(LeaseRenewal { sent_ns, returned_ns, ttl_s }))
+    pub(super) async fn revoke(mut self) -> LeaseRecord {
+        self.record.revoked_ns = Some(self.load.now_ns());
+        let revoke = CALL.request(LeaseRevokeRequest { id: self.record.id });
+        // Ignore errors: the lease has either expired already or will expire.
+        let _ = LeaseClient::new(self.members.take_turn()).lease_revoke(revoke).await;
+        self.record
     }
+}
 
-    /// Returns a connection to the next member, in round-robin order.
-    fn next_connection(&mut self) -> Result<ClientChannel> {
-        self.site_index += 1;
-        self.sites[self.site_index % self.sites.len()].access.connect_lazily()
+/// Starts the clients. Each client finishes soon after the load has stopped.
+pub(super) fn start(
+    connections: &[ClientChannel],
+    load: &Arc<RoundLoad>,
+) -> Vec<JoinHandle<Option<LeaseRecord>>> {
+    let start = |number| {
+        let hold = hold(Arc::clone(load), RoundRobin::new(connections, number), number);
+        // If the client got no lease, there is nothing to check.
+        tokio::spawn(async { hold.await.ok() })
+    };
+    (0..LEASES).map(start).collect()
+}
+
+/// Grants a lease, puts a key with it, and renews it.
+async fn hold(load: Arc<RoundLoad>, mut members: RoundRobin, number: usize) -> Result<LeaseRecord> {
+    let mut session = LeaseSession::grant(&load, &mut members, TTL_S).await?;
+    session.record.key = format!("{}lease{number}", load.prefix());
+    let put = PutRequest { lease: session.record.id, ..put(&session.record.key, "held".into()) };
+    KvClient::new(members.take_turn()).put(CALL.request(put)).await?;
+    let renewals = if number.is_multiple_of(2) { usize::MAX } else { RENEWALS_BEFORE_EXPIRY };
+    tokio::select! {
+        () = session.keep_alive(renewals) => Ok(session.record),
+        () = load.wait_until_stopped() => Ok(session.revoke().await),
     }
 }
 
@@ -115,11 +137,5 @@ pub(super) async fn renew(connection: ClientChannel, id: i64) -> Result<i64> {
         let response = responses.message().await?.context("no response to a renewal")?;
         anyhow::Ok(response.ttl)
     };
-    tokio::time::timeout(RESPONSE_TIMEOUT, renewal).await?
-}
-
-fn with_timeout<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(RESPONSE_TIMEOUT);
-    request
+    tokio::time::timeout(CALL.timeout, renewal).await?
 }

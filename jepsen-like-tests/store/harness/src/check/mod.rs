@@ -2,10 +2,11 @@
 //! injects faults into, or a running cluster, without faults.
 //!
 //! The modules, in the order of a round: `own_cluster` starts the members, the rig the
-//! connections between them, and `traffic` the clients (`watches`, `lease_clients`); `faults`
-//! injects a fault; `judge` runs the checkers; `report`, `timeline`, `chart` and `html` show the
-//! results. `scenarios` reproduces known etcd bugs. Two suites test the checkers: `known_faults`
-//! runs the scenarios, and `histories` compares with `porcupine`.
+//! connections between them, and `traffic` the clients (`watches`, `lease_clients`,
+//! `lock_clients`); `schedule` draws overlapping `faults`, and `injector` injects them; `judge`
+//! runs the checkers; `report`, `timeline`, `chart` and `html` show the results. `crash_rounds`
+//! runs the same rounds as a suite. `scenarios` reproduces known etcd bugs. Two suites test the
+//! checkers: `known_faults` runs the scenarios, and `histories` compares with `porcupine`.
 //!
 //! Invariants: the exit status is 1 if a violation was found, and 2 if the check could not run.
 //! Findings come from the checkers, never from this module's own logic.
@@ -15,20 +16,25 @@
 mod arguments;
 mod broken_cluster;
 mod chart;
+pub mod crash_rounds;
 mod faults;
 pub mod histories;
 mod html;
+mod injector;
 mod judge;
 pub mod known_faults;
 mod leader_track;
 mod lease_clients;
+mod lock_clients;
 mod move_rig;
 pub mod moves;
 mod own_cluster;
 mod porcupine;
+mod rare_states;
 mod report;
 mod running_cluster;
 mod scenarios;
+mod schedule;
 mod site;
 mod store_order;
 mod timeline;

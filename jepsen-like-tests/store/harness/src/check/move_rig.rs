@@ -21,7 +21,7 @@ use super::site::Site;
 use super::traffic::write_through_all;
 use crate::access::ClientAccess;
 use crate::process::{Member, ServerKind, free_ports};
-use crate::rounds::client;
+use crate::rounds::requests::KeyCaller;
 use crate::trust::Trust;
 
 /// The positions of each cluster's members.
@@ -90,9 +90,11 @@ impl MoveRig {
     async fn fill_source(&self) -> Result<()> {
         write_through_all(&self.sites[ETCD], "first").await?;
         let channel = self.sites[ETCD.start].access.dial().await?;
-        let (mut kv, mut auth) = (KvClient::new(channel.clone()), AuthClient::new(channel));
+        let mut keys = KeyCaller::new(channel.clone());
+        let mut kv = KvClient::new(channel.clone());
+        let mut auth = AuthClient::new(channel);
         for number in 0..30 {
-            client::write(&mut kv, &format!("old{}", number % 20), "v".repeat(100_000)).await?;
+            keys.write(&format!("old{}", number % 20), "v".repeat(100_000)).await?;
         }
         kv.compact(pb::CompactionRequest { revision: 28, physical: false }).await?;
         auth.role_add(pb::AuthRoleAddRequest { name: "root".into() }).await?;

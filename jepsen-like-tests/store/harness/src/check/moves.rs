@@ -81,6 +81,7 @@ async fn run_round(
         clients: (6, Duration::from_millis(50)),
         is_exclusive: true,
         compacts: false,
+        is_heavy: false,
     })
     .await?;
     let load = traffic.load.clone();
@@ -100,7 +101,7 @@ async fn run_round(
     }
     wait_for_acknowledged(&load, load.acknowledged() + WRITES_PER_PHASE, "at the end").await?;
     let (evidence, errors) = (traffic.finish().await?, load.take_errors());
-    println!("  {} operations, {} failed calls", evidence.operations.len(), errors.len());
+    println!("  {} operations, {} failed calls", evidence.keys.operations.len(), errors.len());
     ensure!(has_faults || errors.is_empty(), "calls have failed: {errors:?}");
     let equal = if has_returned { &sites[..] } else { &sites[ENGRAM] };
     let difference = judge::check_agreement(equal, evidence.last_revision).await?;

@@ -10,7 +10,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, bail, ensure};
+use futures::future::join_all;
 use proto::etcdserverpb::MoveLeaderRequest;
 use rand_chacha::ChaCha8Rng;
 use rig::member::{MemberSpec, form_cluster, loopback_url};
@@ -21,10 +22,11 @@ use super::faults::ClusterFault;
 use super::site::Site;
 use crate::access::ClientAccess;
 use crate::faults::{FaultTarget, can_shift_clock};
-use crate::http_client;
 use crate::process::{Member, POLL, ServerKind, free_ports};
 use crate::rounds::RECOVERY_DEADLINE;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
+use crate::rounds::requests::CallOptions;
+use crate::{digest, http_client};
 
 /// The number of log entries after which a member takes a local snapshot. It is small, so that a
 /// lagging member needs a snapshot.
@@ -52,6 +54,8 @@ pub(super) struct OwnCluster {
     proxies: PeerProxies,
     /// The server version that the members report.
     pub(super) version: String,
+    /// Whether the members are Engram, which has a state digest.
+    pub(super) is_engram: bool,
 }
 
 impl OwnCluster {
@@ -83,6 +87,7 @@ impl OwnCluster {
             ids: Vec::new(),
             proxies: PeerProxies::open(&pairs).await?,
             version: String::new(),
+            is_engram: false,
         };
         for (number, spec) in specs.into_iter().enumerate() {
             let mut spec = spec
@@ -103,6 +108,7 @@ impl OwnCluster {
             "the fault `clock-jump` needs a server that reads its clock through a shared libc"
         );
         cluster.read_statuses().await?;
+        cluster.is_engram = digest::is_served(cluster.sites[0].access.url()).await?;
         Ok(cluster)
     }
 
@@ -168,6 +174,18 @@ impl OwnCluster {
         Ok(())
     }
 
+    /// Returns whether a member was started and not stopped since.
+    ///
+    /// *Errors*: the member has exited by itself.
+    pub(super) fn is_running(&mut self, at: usize) -> Result<bool> {
+        let member = &mut self.members[at];
+        if member.pid().is_none() {
+            return Ok(false);
+        }
+        let Some(status) = member.status()? else { return Ok(true) };
+        bail!("{} ended with {status}; its output: {}", self.sites[at].name, member.tail())
+    }
+
     pub(super) fn kill(&mut self, at: usize) -> Result<()> {
         self.members[at].kill()
     }
@@ -190,6 +208,11 @@ impl OwnCluster {
         self.proxies.cut_off(cut);
     }
 
+    /// Replaces the active network faults.
+    pub(super) fn set_cuts(&self, cuts: Vec<Cut>) {
+        self.proxies.set_cuts(cuts);
+    }
+
     /// Reconnects a partitioned member. Its connections are refused for a while first: a leader may
     /// retain log entries for a silent connection, and releases them once its calls are refused.
     pub(super) async fn reconnect(&self, at: usize) {
@@ -197,11 +220,16 @@ impl OwnCluster {
         self.proxies.cut_off(None);
     }
 
-    pub(super) async fn move_leader(&self, from: usize, to: usize) -> Result<()> {
+    /// Returns a future that asks all members to transfer the leadership to one of them, and that
+    /// tells whether the leader has done so.
+    pub(super) fn move_leader(&self, to: usize) -> impl Future<Output = bool> + use<> {
         let request = MoveLeaderRequest { target_id: self.ids[to] };
-        let line = self.sites[from].access.dial().await?;
-        MaintenanceClient::new(line).move_leader(request).await.context("moving the leader")?;
-        Ok(())
+        let ask = move |site: Site| async move {
+            let mut client = MaintenanceClient::new(site.access.dial().await?);
+            anyhow::Ok(client.move_leader(CallOptions::PLAIN.request(request)).await?)
+        };
+        let responses = join_all(self.sites.iter().cloned().map(ask));
+        async { responses.await.iter().any(Result::is_ok) }
     }
 
     /// Waits until each member serves a linearizable read.

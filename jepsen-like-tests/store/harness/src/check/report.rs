@@ -13,9 +13,10 @@ use checkers::history::Operation;
 use checkers::list_append::ListOutcome;
 use checkers::watch_record::{ResponseKind, WatchRecord};
 
+use super::rare_states::RareStates;
 use super::timeline::Timeline;
 use super::traffic::Evidence;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 
 /// The maximum number of counterexample lines printed for a finding on a terminal.
 const EVIDENCE_LINES_MAX: usize = 8;
@@ -38,6 +39,8 @@ pub(super) struct CheckReport {
     pub(super) counts: CheckCounts,
     /// The findings, each with the name of its round or scenario.
     pub(super) findings: Vec<(String, Finding)>,
+    /// How often the known faults of etcd violated each guarantee. These are no findings.
+    pub(super) known: BTreeMap<Promise, usize>,
 }
 
 /// The results of one round or scenario.
@@ -69,17 +72,20 @@ pub(super) struct CheckCounts {
     pub(super) committed: usize,
     pub(super) aborted: usize,
     pub(super) unknown: usize,
+    pub(super) rare: RareStates,
 }
 
 impl CheckReport {
     /// Adds a round's client activity to the counts and the timeline. Returns the longest time
     /// without an acknowledged write.
     pub(super) fn count(&mut self, evidence: &Evidence) -> u64 {
-        self.plot_responses(&evidence.operations);
+        let operations = &evidence.keys.operations;
+        self.plot_responses(operations);
         let counts = &mut self.counts;
-        let completed = evidence.operations.iter().filter(|it| it.returned_ns.is_some()).count();
+        counts.rare.add_evidence(evidence);
+        let completed = operations.iter().filter(|it| it.returned_ns.is_some()).count();
         counts.completed += completed;
-        counts.incomplete += evidence.operations.len() - completed;
+        counts.incomplete += operations.len() - completed;
         for transaction in &evidence.transactions {
             let (count, returned_ns) = match transaction.outcome {
                 ListOutcome::Committed(at_ns) => (&mut counts.committed, Some(at_ns)),
@@ -101,7 +107,7 @@ impl CheckReport {
                 ResponseKind::Created | ResponseKind::Compacted(_) => {}
             }
         }
-        longest_gap(&evidence.operations)
+        longest_gap(operations)
     }
 
     /// Adds the operations that got a response to the timeline.
@@ -143,6 +149,24 @@ impl CheckReport {
         by_promise
     }
 
+    /// Removes the violations of these guarantees from `findings`, and counts them as known.
+    pub(super) fn take_known(&mut self, findings: &mut Vec<Finding>, promises: &[Promise]) {
+        for finding in findings.extract_if(.., |finding| promises.contains(&finding.promise)) {
+            *self.known.entry(finding.promise).or_default() += 1;
+        }
+    }
+
+    /// Returns a line for each guarantee that a known fault of etcd has violated.
+    pub(super) fn describe_known_faults(&self) -> String {
+        let describe = |(promise, count): (&Promise, &usize)| {
+            format!(
+                "Known fault of etcd, seen {count} times. It breaks: {}.\n",
+                promise.description()
+            )
+        };
+        self.known.iter().map(describe).collect()
+    }
+
     /// Returns the summary that is printed at the end of a check.
     pub(super) fn summary(&self) -> String {
         let mut text = "\n".to_owned();
@@ -150,7 +174,9 @@ impl CheckReport {
         if self.counts != CheckCounts::default() {
             let _ = writeln!(text, "Checked: {}.", self.counts.describe());
             let _ = writeln!(text, "Transactions: {}.", self.counts.describe_transactions());
+            text += &wrapped(&format!("Reached: {}.", self.counts.rare), "");
         }
+        text += &self.describe_known_faults();
         let by_promise = self.by_promise();
         if by_promise.is_empty() && self.error.is_none() {
             text += "Nothing is wrong.\n";

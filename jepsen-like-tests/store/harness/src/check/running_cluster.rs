@@ -127,6 +127,7 @@ async fn run_clients(
             clients,
             is_exclusive: false,
             compacts: false,
+            is_heavy: false,
         })
         .await?;
         let load = Arc::clone(&traffic.load);
@@ -137,7 +138,7 @@ async fn run_clients(
         let evidence = traffic.finish().await?;
         let gap_ns = report.count(&evidence);
         report.plot_errors(&load);
-        report.checked.extend(judge::checked_promises());
+        report.checked.extend(judge::checked_promises(&evidence));
         let findings = judge::findings(evidence);
         let round = RoundReport {
             name: format!("part {}", number + 1),
@@ -150,6 +151,7 @@ async fn run_clients(
         report.add(round, findings);
         report.leaders = leaders.changes();
     }
+    ensure!(report.counts.completed > 0, "no client got a response, so nothing was checked");
     Ok(())
 }
 

@@ -97,8 +97,13 @@ impl StoreOrder {
     /// Returns the time at which a watch received the key's first delete, and the revision of that
     /// delete.
     pub(crate) fn delete_of(&self, key: &str) -> Option<(u64, i64)> {
+        self.delete_after(key, 0)
+    }
+
+    /// Returns the same as [`Self::delete_of`] for the key's first delete after a revision.
+    pub(crate) fn delete_after(&self, key: &str, revision: i64) -> Option<(u64, i64)> {
         let inner = self.inner();
-        inner.by_revision.iter().find_map(|(revision, (at_ns, changes))| {
+        inner.by_revision.range(revision + 1..).find_map(|(revision, (at_ns, changes))| {
             let deletes = |change: &StoreChange| change.key == key && change.value.is_none();
             changes.iter().any(deletes).then_some((*at_ns, *revision))
         })
@@ -131,6 +136,7 @@ mod tests {
         assert_eq!(order.complete_to(), 7);
         assert_eq!(order.newest_delete(), Some(6));
         assert_eq!(order.delete_of("k"), Some((2, 6)));
+        assert_eq!(order.delete_after("k", 6), None);
         assert_eq!(order.changes().len(), 3);
         let order = StoreOrder::of_some_keys(5);
         order.add(1, &[change(7, None)]);

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::rounds::client::RequestError;
+use crate::rounds::load::RequestError;
 
 /// The maximum number of time slices. When a run needs more, the slice length doubles.
 const SLICES_MAX: u64 = 256;

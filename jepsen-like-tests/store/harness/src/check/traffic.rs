@@ -1,5 +1,5 @@
-//! The client traffic of a round: concurrent reads, writes, transactions, watches, leases and
-//! compactions, and the responses that the clients received.
+//! The client traffic of a round: concurrent reads, writes, transactions, watches, leases, locks
+//! and compactions, and the responses that the clients received.
 //!
 //! Invariants: each record is complete when [`Traffic::finish`] returns; a compaction never goes
 //! beyond the revisions that the watches have received.
@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
-use checkers::history::Operation;
 use checkers::lease::LeaseRecord;
 use checkers::list_append::ListTransaction;
+use checkers::lock::LockHold;
 use checkers::watch_record::{KeyRange, WatchRecord};
 use proto::etcdserverpb::CompactionRequest;
 use rand::{Rng as _, SeedableRng as _};
@@ -22,13 +22,17 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::lease_clients;
+use super::lock_clients::{self, LockPlan};
 use super::site::Site;
 use super::store_order::StoreOrder;
 use super::watch_stream::prefix_range;
 use super::watches::{self, WatchEnd, WatchGroup, WatchPlan};
+use crate::access::ClientAccess;
 use crate::pause;
-use crate::rounds::client::{self, RoundLoad};
+use crate::rounds::client::{KeyClients, KeyHistory};
 use crate::rounds::lists::{ListClients, ListIsolation};
+use crate::rounds::load::RoundLoad;
+use crate::rounds::requests::KeyCaller;
 
 /// Time between two compactions.
 const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
@@ -36,6 +40,10 @@ const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
 const COMPACTED_BEHIND_MAX: i64 = 100;
 /// How long a member may take to accept a write when a round is over.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The locks of the heavy traffic.
+const MANY_LOCKS: LockPlan = LockPlan { locks: 12, calls_max: 20 };
+/// The lock of the light traffic. No call is repeated, because that is not safe with etcd.
+const ONE_LOCK: LockPlan = LockPlan { locks: 1, calls_max: 1 };
 
 /// The configuration of a round's traffic.
 pub(super) struct TrafficPlan {
@@ -52,14 +60,19 @@ pub(super) struct TrafficPlan {
     /// compacted.
     pub(super) is_exclusive: bool,
     pub(super) compacts: bool,
+    /// Whether the crowd of clients and many locks are added. Only a test cluster gets this load.
+    pub(super) is_heavy: bool,
 }
 
 /// The responses that the clients of a round received.
 pub(super) struct Evidence {
-    pub(super) operations: Vec<Operation>,
+    pub(super) keys: KeyHistory,
+    /// The greatest number of requests for single keys that were in flight at once.
+    pub(super) in_flight_max: u64,
     pub(super) transactions: Vec<ListTransaction>,
     pub(super) watches: Vec<WatchRecord>,
     pub(super) leases: Vec<LeaseRecord>,
+    pub(super) holds: Vec<LockHold>,
     pub(super) order: Arc<StoreOrder>,
     /// The last revision, which every watch had to receive.
     pub(super) last_revision: i64,
@@ -81,11 +94,12 @@ pub(super) struct Traffic {
     _stops: StopsLoad,
     sites: Vec<Site>,
     order: Arc<StoreOrder>,
-    clients: Vec<JoinHandle<Vec<Operation>>>,
+    clients: KeyClients,
     list_clients: ListClients,
     observers: WatchGroup,
     opener: JoinHandle<Vec<JoinHandle<Vec<WatchRecord>>>>,
     leases: Vec<JoinHandle<Option<LeaseRecord>>>,
+    locks: Vec<JoinHandle<Vec<LockHold>>>,
     compactor: Option<JoinHandle<u64>>,
     end: watch::Sender<WatchEnd>,
 }
@@ -121,12 +135,20 @@ impl Traffic {
             watches::open_many(sites.clone(), Arc::clone(&load), Arc::clone(&order), random, ends);
         let compactor = compact_often(sites.clone(), Arc::clone(&load), Arc::clone(&order), seed);
         let endpoints: Vec<_> = sites.iter().map(|site| site.access.clone()).collect();
+        let connections = endpoints.iter().map(ClientAccess::connect_lazily);
+        let connections = connections.collect::<Result<Vec<_>>>()?;
+        let mut clients = KeyClients::start(&load, &endpoints, count)?;
+        if plan.is_heavy {
+            clients.add_crowd(&load, &endpoints)?;
+        }
+        let locks = if plan.is_heavy { MANY_LOCKS } else { ONE_LOCK };
         Ok(Self {
-            clients: client::start(&load, &endpoints, count)?,
+            clients,
             list_clients: ListClients::start(&load, &endpoints, ListIsolation::Strict)?,
             observers,
             opener: tokio::spawn(opener),
-            leases: lease_clients::start(&sites, &load),
+            leases: lease_clients::start(&connections, &load),
+            locks: lock_clients::start(&connections, &load, locks),
             compactor: plan.compacts.then(|| tokio::spawn(compactor)),
             _stops: StopsLoad(Arc::clone(&load)),
             load,
@@ -137,22 +159,22 @@ impl Traffic {
     }
 
     /// Stops all clients, and returns the operations on single keys. It needs no working cluster.
-    pub(super) async fn stop(&mut self) -> Result<Vec<Operation>> {
+    pub(super) async fn stop(&mut self) -> Result<KeyHistory> {
         self.load.stop();
-        let mut operations = Vec::new();
-        for client in self.clients.drain(..) {
-            operations.extend(client.await?);
-        }
-        Ok(operations)
+        self.clients.finish().await
     }
 
     /// Stops the clients and waits until the watches have received everything, or are overdue.
     pub(super) async fn finish(mut self) -> Result<Evidence> {
-        let operations = self.stop().await?;
+        let keys = self.stop().await?;
         let transactions = self.list_clients.finish(&self.sites[0].access).await?;
         let mut leases = Vec::new();
         for lease in self.leases {
             leases.extend(lease.await?);
+        }
+        let mut holds = Vec::new();
+        for client in self.locks {
+            holds.extend(client.await?);
         }
         let compactions = match self.compactor {
             Some(compactor) => compactor.await?,
@@ -164,10 +186,12 @@ impl Traffic {
         let watches = watches::finish(self.observers, opened, last_revision).await?;
         let order = self.order;
         Ok(Evidence {
-            operations,
+            keys,
+            in_flight_max: self.load.in_flight_max(),
             transactions,
             watches,
             leases,
+            holds,
             order,
             last_revision,
             compactions,
@@ -182,7 +206,7 @@ pub(super) async fn write_through_all(sites: &[Site], key: &str) -> Result<i64> 
         let what = format!("a write through {}", site.name);
         let (revision, _) = pause::until(&what, WRITE_TIMEOUT, async || {
             let line = site.access.dial().await.map_err(|error| format!("{error:#}"))?;
-            let written = client::write(&mut KvClient::new(line), key, site.name.clone()).await;
+            let written = KeyCaller::new(line).write(key, site.name.clone()).await;
             written.map_err(|status| status.to_string())
         })
         .await?;

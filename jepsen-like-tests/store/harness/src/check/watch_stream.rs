@@ -20,11 +20,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::access::ClientChannel;
+use crate::rounds::requests::recorded_value;
 
 /// The maximum number of requests waiting to be sent on the stream.
 const REQUESTS_MAX: usize = 64;
-/// The maximum number of bytes of a value that are recorded.
-const NOTED_BYTES_MAX: usize = 32;
 
 /// An open watch stream that records its responses.
 pub(crate) struct WatchStream {
@@ -177,16 +176,6 @@ fn change(event: &Event) -> Option<StoreChange> {
         key: String::from_utf8_lossy(&kv.key).into_owned(),
         value: (!deleted).then(|| recorded_value(&kv.value)),
     })
-}
-
-/// Formats a value for a record. A long value is reduced to its beginning and its length.
-pub(crate) fn recorded_value(value: &[u8]) -> String {
-    match value.get(..NOTED_BYTES_MAX) {
-        Some(beginning) if value.len() > NOTED_BYTES_MAX => {
-            format!("{}… {} bytes", String::from_utf8_lossy(beginning), value.len())
-        }
-        _ => String::from_utf8_lossy(value).into_owned(),
-    }
 }
 
 #[cfg(test)]

@@ -21,7 +21,7 @@ use super::store_order::StoreOrder;
 use super::watch_stream::WatchStream;
 use crate::pause;
 use crate::process::POLL;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 
 /// The maximum number of watches opened during a round, in addition to the initial watch on each
 /// member.

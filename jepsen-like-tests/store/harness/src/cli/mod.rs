@@ -133,15 +133,8 @@ pub(crate) enum Suite {
         #[arg(long)]
         only: Option<String>,
     },
-    /// Inject one fault per round into a three-member cluster under load.
-    Rounds {
-        /// The seed of the faults and the load.
-        #[arg(long, default_value_t = 1)]
-        seed: u64,
-        /// The number of rounds.
-        #[arg(long, default_value_t = 30)]
-        rounds: u64,
-    },
+    /// Inject overlapping faults into a three-member cluster under load, round by round.
+    Rounds(check::crash_rounds::RoundsArguments),
     /// Move data between etcd and Engram through snapshots and data directories, and copy a running
     /// etcd.
     Snapshots {

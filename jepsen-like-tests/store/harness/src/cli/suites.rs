@@ -62,7 +62,7 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
             let repeat_command = format!("engram-harness silent --connections {connections}");
             finish("silent", outcome.passed, outcome.findings.len() as u64, &repeat_command)
         }
-        Suite::Rounds { seed, rounds } => run_rounds(&programs, seed, rounds).await,
+        Suite::Rounds(arguments) => check::crash_rounds::run(&programs, &arguments).await,
         Suite::Drills(suite) => run_drill_suite(&programs, suite).await,
         Suite::Bench {
             row,
@@ -108,12 +108,6 @@ async fn run_bench(
     finish("bench", passed, failed, "engram-harness bench")
 }
 
-async fn run_rounds(programs: &Programs, seed: u64, rounds: u64) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let summary = rounds::run(programs, folder.path(), seed, rounds).await;
-    report_summary(summary, folder, ("rounds", &format!("--rounds {rounds}")), seed)
-}
-
 /// Prints the summary of a suite that ran under load. Keeps the members' files if the suite failed.
 fn report_summary(
     summary: Result<rounds::Summary>,
@@ -125,14 +119,7 @@ fn report_summary(
         println!("the members' files and logs are kept in {}", folder.keep().display());
     }
     let summary = summary?;
-    println!(
-        "{suite} seed {seed}: {} operations completed, {} unknown, {} events checked, longest \
-         time without an acknowledged write {} ms",
-        summary.completed, summary.unknown, summary.events, summary.longest_gap_ms
-    );
-    if summary.transactions > 0 {
-        println!("{suite} seed {seed}: {} transactions checked", summary.transactions);
-    }
+    print!("{}", summary.describe(suite, seed));
     let repeat_command = format!("engram-harness {suite} --seed {seed} {flags}");
     finish(suite, summary.passed, summary.failed, &repeat_command)
 }

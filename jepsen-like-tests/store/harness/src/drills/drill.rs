@@ -12,7 +12,7 @@ use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::DrillCluster;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 use crate::rounds::{wait_for_acknowledged, wait_for_new_write};
 
 /// The minimum cluster size between two drills.

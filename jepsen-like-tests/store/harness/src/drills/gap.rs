@@ -9,7 +9,7 @@ use anyhow::Result;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 
 /// The polling interval for the load's write counter, which determines the measurement's precision.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);

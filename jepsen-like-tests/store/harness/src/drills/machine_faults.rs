@@ -17,7 +17,7 @@ use super::cluster::{ClusterSetup, DrillCluster};
 use crate::faults::FaultTarget;
 use crate::process::{Member, Programs};
 use crate::rounds::Summary;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 
 /// A member detects a hung disk after 5 s. The remaining time covers an election under load.
 const GAP_MAX: Duration = Duration::from_secs(20);

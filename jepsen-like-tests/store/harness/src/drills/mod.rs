@@ -20,6 +20,8 @@ pub mod partitions;
 pub mod power_loss;
 pub mod transfers;
 pub mod upgrade;
+mod verdict;
+mod watcher;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,11 +35,12 @@ pub use drill::Drill;
 
 use crate::access::ClientAccess;
 use crate::process::Programs;
-use crate::rounds::client::{self, RoundLoad};
-use crate::rounds::watcher::RoundsWatcher;
-use crate::rounds::{Summary, verdict, wait_for_acknowledged};
+use crate::rounds::client::KeyClients;
+use crate::rounds::load::RoundLoad;
+use crate::rounds::{Summary, wait_for_acknowledged};
 use cluster::DrillCluster;
 use gap::GapMeter;
+use watcher::RoundsWatcher;
 
 /// The number of load clients, spread over the members that exist when a drill starts.
 const CLIENTS: usize = 9;
@@ -121,7 +124,7 @@ async fn run_under_load(
     let first_revision = verdict::agreed_revision(&before).await? + 1;
     let watch = |url: &String| (url.clone(), RoundsWatcher::start(url.clone(), first_revision));
     let mut watchers: Vec<(String, RoundsWatcher)> = before.iter().map(watch).collect();
-    let clients = client::start(&load, &ClientAccess::all_plain(&before), CLIENTS)?;
+    let mut clients = KeyClients::start(&load, &ClientAccess::all_plain(&before), CLIENTS)?;
     let meter = GapMeter::start(&load);
 
     wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_DRILL, "before the drill")
@@ -139,10 +142,7 @@ async fn run_under_load(
 
     let gap = meter.stop().await?;
     load.stop();
-    let mut operations = Vec::new();
-    for client in clients {
-        operations.extend(client.await?);
-    }
+    let history = clients.finish().await?;
     let after = cluster.urls();
     let mut member_watchers = Vec::new();
     for url in &after {
@@ -155,7 +155,7 @@ async fn run_under_load(
     }
     let kind = cluster.kind();
     let verdict =
-        verdict::check_round(kind, &after, member_watchers, first_revision, operations, summary);
+        verdict::check_drill(kind, &after, member_watchers, first_revision, history, summary);
     findings.extend(verdict.await?);
     findings.extend(cluster.check_member_lists().await?);
     Ok((findings, gap))

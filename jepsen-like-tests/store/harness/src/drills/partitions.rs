@@ -17,7 +17,7 @@ use super::cluster::DrillCluster;
 use crate::pause::pause;
 use crate::process::{self, POLL, Programs};
 use crate::rounds::Summary;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 
 /// The time within which the majority must serve again. Five election timeouts are normal; the rest
 /// is margin for split votes and a busy machine.

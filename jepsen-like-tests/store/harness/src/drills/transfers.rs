@@ -15,7 +15,7 @@ use super::DrillRun;
 use super::cluster::DrillCluster;
 use crate::pause::pause;
 use crate::process::Programs;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 use crate::rounds::{Summary, wait_for_new_write};
 
 /// The history is checked after this many transfers.

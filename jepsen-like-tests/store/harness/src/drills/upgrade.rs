@@ -16,7 +16,7 @@ use super::cluster::DrillCluster;
 use super::drill::fall_far_behind;
 use super::{Drill, DrillRun};
 use crate::process::Programs;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 use crate::rounds::{Summary, wait_for_new_write};
 
 /// How long writes may stall. The earlier release may need a second election for a transfer.

@@ -23,7 +23,8 @@ use super::replace_member;
 use crate::pause::{self, pause};
 use crate::process::machine::list_files;
 use crate::process::{self, Member, POLL};
-use crate::rounds::client::{RoundLoad, random_text};
+use crate::rounds::client::random_text;
+use crate::rounds::load::RoundLoad;
 use crate::rounds::{RECOVERY_DEADLINE, wait_for_new_write};
 
 /// The number of known values. They make up most of the data, so a flipped bit is likely to hit one

@@ -20,7 +20,7 @@ pub(crate) use replace::replace_member;
 
 use crate::pause::pause;
 use crate::process::Member;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 use crate::rounds::wait_for_new_write;
 
 /// A disk hangs for at least this long, which is more than the 5 s after which servers react.

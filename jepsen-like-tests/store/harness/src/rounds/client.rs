@@ -1,441 +1,370 @@
-//! The load generator: clients that read, write, compare-and-swap and delete a few keys, and record
-//! the responses.
+//! Clients that read, write, compare-and-swap and delete single keys, and record the responses.
 //!
-//! Invariants: a client has one operation in flight at a time; each value is written only once; any
-//! error on a request that was sent leaves a write's outcome unknown.
+//! A few *steady* clients contend for a few keys, each on its own member. The *crowd* has hundreds
+//! of clients on many keys, so the history of each key stays easy to check. They pause for long,
+//! but all send at once in a burst, and pile up behind a fault. Only the crowd writes large values,
+//! sends invalid writes, cancels requests, and sends transactions that only compare.
+//!
+//! Invariants: a client has one operation in flight at a time; each value is sent only once.
 //!
 //! Must not know: which fault is active.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use anyhow::Result;
-use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use proto::etcdserverpb::request_op::Request as Op;
-use proto::etcdserverpb::response_op::Response as OpResponse;
-use proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
-    ResponseHeader, TxnRequest,
-};
-use rand::{Rng, SeedableRng};
+use bytes::Bytes;
+use checkers::comparison::Comparison;
+use checkers::effects::FailedWrite;
+use checkers::history::{ClientAction, Operation, ReadValue};
+use proto::etcdserverpb::PutRequest;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
-use services::etcdserverpb::kv_client::KvClient;
 use tokio::task::JoinHandle;
-use tonic::{Request, Status};
+use tonic::Status;
 
-use crate::access::{ClientAccess, ClientChannel};
-use checkers::history::{ClientAction, Operation, ReadValue, SwapOutcome};
+use super::load::RoundLoad;
+use super::outcome::ErrorOutcome;
+use super::requests::{CallOptions, KeyCaller, RoundResponse, put, recorded_value};
+use crate::access::ClientAccess;
+use crate::pause::pause;
 
-/// How long a client waits for a response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The number of keys of the steady clients.
+const KEYS: usize = 12;
+/// The numbers of the crowd's clients. They differ from those of all other clients.
+const CROWD: Range<usize> = 1000..1300;
+const CROWD_KEYS: usize = 150;
+/// The pause of a client of the crowd. The crowd sends about 400 requests a second.
+const CROWD_PAUSE_MS: Range<u64> = 0..1500;
+/// The deadline of most requests of the crowd, which outlasts the server's own timeout of 7 s.
+const CROWD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The deadlines of the requests that the crowd cancels early, and their share.
+const CANCEL_AFTER_MS: Range<u64> = 1..500;
+const CANCEL_ONE_IN: u32 = 20;
+/// The sizes of the crowd's large values, and their share.
+const LARGE_BYTES: Range<usize> = 32 << 10..768 << 10;
+const LARGE_ONE_IN: u32 = 100;
+/// How long the crowd waits for its last responses after the load has stopped.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The number of keys per round, small enough that clients contend for them.
-const KEYS: u64 = 12;
+static PADDING: LazyLock<Bytes> =
+    LazyLock::new(|| random_text(&mut ChaCha8Rng::seed_from_u64(0), LARGE_BYTES.end));
 
-/// The state shared by the load clients of a round.
-pub(crate) struct RoundLoad {
-    seed: u64,
-    round: u64,
-    /// The prefix of all keys of this load.
-    prefix: String,
-    started: Instant,
-    /// How long a client waits between two operations.
-    between: Duration,
-    stopped: AtomicBool,
-    acknowledged: AtomicU64,
-    /// A counter that each fault increments. Operations record the epoch in which they were sent.
-    epoch: AtomicU64,
-    acknowledged_of_epoch: Mutex<(u64, u64)>,
-    errors: Mutex<Vec<RequestError>>,
+/// The requests of some clients, with their results.
+#[derive(Debug, Default)]
+pub(crate) struct KeyHistory {
+    pub(crate) operations: Vec<Operation>,
+    /// The writes that were not accepted or were rejected.
+    pub(crate) failed: Vec<FailedWrite>,
+    /// The number of rejected writes in `failed`.
+    pub(crate) rejected: usize,
+    pub(crate) comparisons: Vec<Comparison>,
+    /// The number of acknowledged writes of large values.
+    pub(crate) large_writes: usize,
 }
 
-/// A request that ended with an error.
-#[derive(Debug)]
-pub(crate) struct RequestError {
-    pub(crate) at_ns: u64,
-    /// Whether the request was a write that may have taken effect.
-    pub(crate) is_outcome_unknown: bool,
-    pub(crate) message: String,
-}
+/// The running clients, which finish soon after [`RoundLoad::stop`].
+pub(crate) struct KeyClients(Vec<JoinHandle<KeyHistory>>);
 
-impl RoundLoad {
-    pub(crate) fn new(seed: u64, round: u64) -> Self {
-        Self::with_prefix("", seed, round, Instant::now())
-    }
-
-    /// Creates a load whose keys all start with `prefix` and whose timestamps count from `started`.
-    pub(crate) fn with_prefix(prefix: &str, seed: u64, round: u64, started: Instant) -> Self {
-        Self {
-            seed,
-            round,
-            prefix: format!("{prefix}r{round}/"),
-            started,
-            between: Duration::ZERO,
-            stopped: AtomicBool::new(false),
-            acknowledged: AtomicU64::new(0),
-            epoch: AtomicU64::new(0),
-            acknowledged_of_epoch: Mutex::new((0, 0)),
-            errors: Mutex::default(),
+impl KeyClients {
+    /// Starts `count` steady clients.
+    pub(crate) fn start(
+        load: &Arc<RoundLoad>,
+        endpoints: &[ClientAccess],
+        count: usize,
+    ) -> Result<Self> {
+        let mut tasks = Vec::new();
+        for (number, endpoint) in (0..count).zip(endpoints.iter().cycle()) {
+            let members = vec![KeyCaller::new(endpoint.connect_lazily()?)];
+            tasks.push(tokio::spawn(RoundClient::new(load, number, members).work()));
         }
+        Ok(Self(tasks))
     }
 
-    /// Returns this load with clients that pause for `between` after each operation.
-    pub(crate) fn with_pauses(self, between: Duration) -> Self {
-        Self { between, ..self }
+    /// Starts the crowd, whose clients share one connection to each member.
+    pub(crate) fn add_crowd(
+        &mut self,
+        load: &Arc<RoundLoad>,
+        endpoints: &[ClientAccess],
+    ) -> Result<()> {
+        let members = endpoints.iter().map(|it| it.connect_lazily().map(KeyCaller::new));
+        let members = members.collect::<Result<Vec<_>>>()?;
+        let clients = CROWD.map(|number| RoundClient::new(load, number, members.clone()));
+        self.0.extend(clients.map(|client| tokio::spawn(client.work())));
+        Ok(())
     }
 
-    /// Returns how long a client waits between two operations.
-    pub(crate) fn pause(&self) -> Duration {
-        self.between
-    }
-
-    /// Returns the seeded random number generator of one client.
-    pub(crate) fn random(&self, stream: usize) -> ChaCha8Rng {
-        ChaCha8Rng::seed_from_u64(self.seed ^ (self.round << 16) ^ ((stream as u64) << 48))
-    }
-
-    /// Records the error of a request that has just ended.
-    pub(crate) fn record_error(&self, status: &Status, is_write: bool) {
-        let error = RequestError {
-            at_ns: self.now_ns(),
-            is_outcome_unknown: is_write && !was_refused(status),
-            message: format!("{:?}: {}", status.code(), status.message()),
-        };
-        self.errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push(error);
-    }
-
-    /// Removes and returns the recorded errors.
-    pub(crate) fn take_errors(&self) -> Vec<RequestError> {
-        std::mem::take(&mut self.errors.lock().unwrap_or_else(std::sync::PoisonError::into_inner))
-    }
-
-    pub(crate) fn stop(&self) {
-        self.stopped.store(true, Ordering::Release);
-    }
-
-    pub(crate) fn is_stopped(&self) -> bool {
-        self.stopped.load(Ordering::Acquire)
-    }
-
-    /// Returns the prefix of this load's keys.
-    pub(crate) fn prefix(&self) -> &str {
-        &self.prefix
-    }
-
-    /// Returns the number of writes acknowledged so far.
-    pub(crate) fn acknowledged(&self) -> u64 {
-        self.acknowledged.load(Ordering::Acquire)
-    }
-
-    /// Starts a new epoch and returns its number. Writes sent afterwards are counted for that
-    /// epoch.
-    pub(crate) fn next_epoch(&self) -> u64 {
-        let epoch = self.epoch.fetch_add(1, Ordering::AcqRel) + 1;
-        *self.of_epoch() = (epoch, 0);
-        epoch
-    }
-
-    /// Returns the number of acknowledged writes that were sent in `epoch`.
-    pub(crate) fn acknowledged_in(&self, epoch: u64) -> u64 {
-        let (current, count) = *self.of_epoch();
-        if current == epoch { count } else { 0 }
-    }
-
-    fn acknowledge(&self, sent_in: u64) {
-        self.acknowledged.fetch_add(1, Ordering::AcqRel);
-        let mut of_epoch = self.of_epoch();
-        if of_epoch.0 == sent_in {
-            of_epoch.1 += 1;
+    /// Waits for the clients of a stopped load, and returns their history.
+    pub(crate) async fn finish(&mut self) -> Result<KeyHistory> {
+        let mut all = KeyHistory::default();
+        for task in self.0.drain(..) {
+            let history = task.await?;
+            all.operations.extend(history.operations);
+            all.failed.extend(history.failed);
+            all.rejected += history.rejected;
+            all.comparisons.extend(history.comparisons);
+            all.large_writes += history.large_writes;
         }
+        Ok(all)
     }
-
-    fn of_epoch(&self) -> std::sync::MutexGuard<'_, (u64, u64)> {
-        self.acknowledged_of_epoch.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
-    /// Returns the nanoseconds elapsed since the load's start time.
-    pub(crate) fn now_ns(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
-    }
-}
-
-/// Starts the clients. Each task returns its recorded operations soon after [`RoundLoad::stop`].
-pub(crate) fn start(
-    load: &Arc<RoundLoad>,
-    endpoints: &[ClientAccess],
-    clients: usize,
-) -> Result<Vec<JoinHandle<Vec<Operation>>>> {
-    (0..clients)
-        .map(|number| {
-            let kv = KvClient::new(endpoints[number % endpoints.len()].connect_lazily()?);
-            Ok(tokio::spawn(RoundClient::new(Arc::clone(load), number).work(kv)))
-        })
-        .collect()
 }
 
 /// Returns random ASCII text, which a server cannot compress much.
-pub(crate) fn random_text(random: &mut ChaCha8Rng, bytes: usize) -> bytes::Bytes {
+pub(crate) fn random_text(random: &mut ChaCha8Rng, bytes: usize) -> Bytes {
     random.sample_iter(rand::distr::Alphanumeric).take(bytes).collect()
 }
 
 struct RoundClient {
     load: Arc<RoundLoad>,
     number: usize,
+    /// The members among which the client chooses for each request.
+    members: Vec<KeyCaller>,
     random: ChaCha8Rng,
     written: u64,
-    operations: Vec<Operation>,
+    /// Whether the last request has failed.
+    has_failed: bool,
+    history: KeyHistory,
 }
 
-/// The revision of a response and the action that it confirms.
-pub(crate) type RoundResponse = (i64, ClientAction);
+/// A request that has ended.
+#[derive(Clone)]
+struct Exchange<T> {
+    invoked_ns: u64,
+    /// The load's epoch at the time of the request.
+    epoch: u64,
+    reply: Result<T, Status>,
+}
 
 impl RoundClient {
-    fn new(load: Arc<RoundLoad>, number: usize) -> Self {
-        let random = load.random(number);
-        Self { load, number, random, written: 0, operations: Vec::new() }
-    }
-
-    async fn work(mut self, mut kv: KvClient<ClientChannel>) -> Vec<Operation> {
-        while !self.load.is_stopped() {
-            let between = self.load.between;
-            if !self.run_operation(&mut kv).await {
-                // A member that is down refuses connections immediately, so pause to avoid a busy
-                // loop.
-                crate::pause::pause(between.max(Duration::from_millis(5))).await;
-            } else if !between.is_zero() {
-                crate::pause::pause(between).await;
-            }
+    fn new(load: &Arc<RoundLoad>, number: usize, members: Vec<KeyCaller>) -> Self {
+        Self {
+            load: Arc::clone(load),
+            number,
+            members,
+            random: load.random(number),
+            written: 0,
+            has_failed: false,
+            history: KeyHistory::default(),
         }
-        self.operations
     }
 
-    /// Runs one random operation. Returns false if the request failed.
-    async fn run_operation(&mut self, kv: &mut KvClient<ClientChannel>) -> bool {
-        let key = self.key();
-        let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
-        let kind = self.random.random_range(0..10);
-        let (unknown, reply) = match kind {
-            0..3 => (None, read(kv, &key).await),
-            3..7 => {
-                let value = self.value();
-                let unknown = ClientAction::Write { value: value.clone() };
-                (Some(unknown), write(kv, &key, value).await)
+    fn is_of_crowd(&self) -> bool {
+        CROWD.contains(&self.number)
+    }
+
+    async fn work(mut self) -> KeyHistory {
+        loop {
+            self.pause().await;
+            if self.load.is_stopped() {
+                return self.history;
             }
-            7 => return self.pair(kv, key).await,
-            8 => return self.swap(kv, key).await,
-            _ => (Some(ClientAction::Delete { existed: None }), delete(kv, &key).await),
-        };
-        self.record(key, invoked_ns, sent_in, unknown, reply)
+            self.run_operation().await;
+        }
     }
 
-    fn key(&mut self) -> String {
-        format!("{}k{}", self.load.prefix, self.random.random_range(0..KEYS))
+    async fn pause(&mut self) {
+        if self.is_of_crowd() {
+            tokio::select! {
+                () = pause(Duration::from_millis(self.random.random_range(CROWD_PAUSE_MS))) => {}
+                () = self.load.wait_for_burst() => {}
+                () = self.load.wait_until_stopped() => {}
+            }
+        } else if self.has_failed {
+            // A member that is down refuses connections immediately, so pause to avoid a busy loop.
+            pause(self.load.pause().max(Duration::from_millis(5))).await;
+        } else if !self.load.pause().is_zero() {
+            pause(self.load.pause()).await;
+        }
+    }
+
+    async fn run_operation(&mut self) {
+        let key = self.draw_key();
+        let kinds = if self.is_of_crowd() { 12 } else { 10 };
+        match self.random.random_range(0..kinds) {
+            0..3 => drop(self.read(&key).await),
+            7 => self.write_pair(key).await,
+            8 => self.swap(key).await,
+            9 => {
+                let mut member = self.draw_member();
+                let exchange = self.send(member.delete(&key)).await;
+                self.record(key, ClientAction::Delete { existed: None }, exchange);
+            }
+            10 => self.compare(key).await,
+            11 if self.random.random_ratio(1, 4) => self.write_invalid_pair(key).await,
+            _ => self.write(key).await,
+        }
+    }
+
+    /// Returns the key's state, unless the read has failed.
+    async fn read(&mut self, key: &str) -> Option<Option<ReadValue>> {
+        let mut member = self.draw_member();
+        let exchange = self.send(member.read(key)).await;
+        let found = match &exchange.reply {
+            Ok((_, ClientAction::Read { found })) => Some(found.clone()),
+            _ => None,
+        };
+        self.record(key.to_owned(), ClientAction::Read { found: None }, exchange);
+        found
+    }
+
+    async fn write(&mut self, key: String) {
+        let mut member = self.draw_member();
+        let value = self.draw_value();
+        let exchange = self.send(member.write(&key, value.clone())).await;
+        let is_large = value.len() >= LARGE_BYTES.start;
+        self.history.large_writes += usize::from(is_large && exchange.reply.is_ok());
+        self.record(key, ClientAction::Write { value: recorded_value(&value) }, exchange);
     }
 
     /// Writes two keys in one transaction, and records two operations with the same revision.
-    async fn pair(&mut self, kv: &mut KvClient<ClientChannel>, key: String) -> bool {
-        let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
-        let mut other = self.key();
+    async fn write_pair(&mut self, key: String) {
+        let mut other = self.draw_key();
         while other == key {
-            other = self.key();
+            other = self.draw_key();
         }
-        let pair = [(key, self.value()), (other, self.value())];
-        let reply = write_pair(kv, &pair).await;
-        for (key, value) in pair {
-            let write = ClientAction::Write { value };
-            let reply = reply.clone().map(|revision| (revision, write.clone()));
-            self.record(key, invoked_ns, sent_in, Some(write), reply);
+        let puts = [put(&key, self.draw_value()), put(&other, self.draw_value())];
+        let mut member = self.draw_member();
+        let exchange = self.send(member.write_pair(puts.clone())).await;
+        for (key, put) in [key, other].into_iter().zip(puts) {
+            self.record_put(key, &put, exchange.clone());
         }
-        reply.is_ok()
     }
 
-    /// Reads a key and then compare-and-swaps the value that was read, and records both operations.
-    async fn swap(&mut self, kv: &mut KvClient<ClientChannel>, key: String) -> bool {
-        let invoked_ns = self.load.now_ns();
-        let reply = read(kv, &key).await;
-        let Ok((revision, ClientAction::Read { found })) = reply else {
-            return self.record(key, invoked_ns, u64::MAX, None, reply);
+    /// Sends a transaction whose second put is invalid, so that its first put must have no effect.
+    async fn write_invalid_pair(&mut self, key: String) {
+        let valid = put(&key, self.draw_value());
+        let absent = put(&format!("{}absent", self.load.prefix()), Bytes::new());
+        let invalid = match self.random.random_range(0..3) {
+            0 => valid.clone(),
+            1 => PutRequest { ignore_value: true, ..absent },
+            _ => PutRequest { lease: 1, ..absent },
         };
-        let action = ClientAction::Read { found: found.clone() };
-        self.record(key.clone(), invoked_ns, u64::MAX, None, Ok((revision, action)));
-        let (sent_in, invoked_ns) = (self.load.epoch.load(Ordering::Acquire), self.load.now_ns());
-        let value = self.value();
+        let mut member = self.draw_member();
+        let exchange = self.send(member.write_pair([valid.clone(), invalid])).await;
+        self.record_put(key, &valid, exchange);
+    }
+
+    /// Reads a key, and then compare-and-swaps the value that was read.
+    async fn swap(&mut self, key: String) {
+        let Some(found) = self.read(&key).await else { return };
+        let mut member = self.draw_member();
+        let value = self.draw_value();
         let expected = found.as_ref().map(|found| found.value.clone());
-        let unknown = ClientAction::Swap { expected, value: value.clone(), outcome: None };
-        let reply = swap(kv, &key, found, value).await;
-        self.record(key, invoked_ns, sent_in, Some(unknown), reply)
+        let request = ClientAction::Swap { expected, value: recorded_value(&value), outcome: None };
+        let exchange = self.send(member.swap(&key, found, value)).await;
+        self.record(key, request, exchange);
     }
 
-    fn value(&mut self) -> String {
-        self.written += 1;
-        format!("r{}c{}n{}", self.load.round, self.number, self.written)
-    }
-
-    fn record(
-        &mut self,
-        key: String,
-        invoked_ns: u64,
-        sent_in: u64,
-        unknown: Option<ClientAction>,
-        reply: Result<RoundResponse, Status>,
-    ) -> bool {
-        let client = self.number;
-        if let Err(status) = &reply {
-            self.load.record_error(status, unknown.is_some());
+    /// Reads a key, and then asks any member whether the key is unchanged.
+    async fn compare(&mut self, key: String) {
+        let Some(found) = self.read(&key).await else { return };
+        let mod_revision = found.map_or(0, |found| found.mod_revision);
+        let mut member = self.draw_member();
+        let Exchange { invoked_ns, reply, .. } =
+            self.send(member.compare(&key, mod_revision)).await;
+        match reply {
+            Ok((revision, succeeded)) => self.history.comparisons.push(Comparison {
+                client: self.number,
+                key,
+                mod_revision,
+                invoked_ns,
+                revision,
+                succeeded,
+            }),
+            Err(status) => self.load.record_error(&status, false),
         }
-        match (reply, unknown) {
-            (Ok((revision, action)), _) => {
+    }
+
+    fn draw_key(&mut self) -> String {
+        let (name, keys) = if self.is_of_crowd() { ("crowd/", CROWD_KEYS) } else { ("k", KEYS) };
+        format!("{}{name}{}", self.load.prefix(), self.random.random_range(0..keys))
+    }
+
+    fn draw_value(&mut self) -> Bytes {
+        self.written += 1;
+        let mut value = format!("r{}c{}n{}", self.load.round(), self.number, self.written);
+        if !self.is_of_crowd() || !self.random.random_ratio(1, LARGE_ONE_IN) {
+            return value.into();
+        }
+        value.push(' ');
+        [value.as_bytes(), &PADDING[..self.random.random_range(LARGE_BYTES)]].concat().into()
+    }
+
+    fn draw_member(&mut self) -> KeyCaller {
+        let mut member = self.members.choose(&mut self.random).expect("there is a member").clone();
+        if self.is_of_crowd() {
+            let timeout = match self.random.random_ratio(1, CANCEL_ONE_IN) {
+                true => Duration::from_millis(self.random.random_range(CANCEL_AFTER_MS)),
+                false => CROWD_TIMEOUT,
+            };
+            member.options = CallOptions { timeout, requires_leader: self.random.random_bool(0.5) };
+        }
+        member
+    }
+
+    async fn send<T>(&mut self, request: impl Future<Output = Result<T, Status>>) -> Exchange<T> {
+        let load = &self.load;
+        let is_of_crowd = self.is_of_crowd();
+        let epoch = load.epoch();
+        let invoked_ns = load.now_ns();
+        let give_up = async {
+            load.wait_until_stopped().await;
+            pause(LAST_RESPONSE_TIMEOUT).await;
+        };
+        let until_the_end = async {
+            tokio::select! {
+                reply = request => reply,
+                () = give_up, if is_of_crowd => Err(Status::cancelled("the round has ended")),
+            }
+        };
+        let reply = load.count_in_flight(until_the_end).await;
+        self.has_failed = reply.is_err();
+        Exchange { invoked_ns, epoch, reply }
+    }
+
+    fn record_put(&mut self, key: String, put: &PutRequest, exchange: Exchange<i64>) {
+        let Exchange { invoked_ns, epoch, reply } = exchange;
+        let write = ClientAction::Write { value: recorded_value(&put.value) };
+        let reply = reply.map(|revision| (revision, write.clone()));
+        self.record(key, write, Exchange { invoked_ns, epoch, reply });
+    }
+
+    /// Adds an operation to the history. `request` describes it if it has no response.
+    fn record(&mut self, key: String, request: ClientAction, exchange: Exchange<RoundResponse>) {
+        let Exchange { invoked_ns, epoch, reply } = exchange;
+        let is_write = request.writes();
+        let operation = Operation {
+            client: self.number,
+            key,
+            invoked_ns,
+            returned_ns: None,
+            revision: 0,
+            action: request,
+        };
+        let status = match reply {
+            Ok((revision, action)) => {
                 if action.writes() {
-                    self.load.acknowledge(sent_in);
+                    self.load.acknowledge(epoch);
                 }
                 let returned_ns = Some(self.load.now_ns());
-                self.operations.push(Operation {
-                    client,
-                    key,
-                    invoked_ns,
-                    returned_ns,
-                    revision,
-                    action,
-                });
-                true
+                let completed = Operation { returned_ns, revision, action, ..operation };
+                return self.history.operations.push(completed);
             }
-            // The connection was refused, so nothing was sent.
-            (Err(status), Some(_)) if was_refused(&status) => false,
-            (Err(_), Some(action)) => {
-                let (returned_ns, revision) = (None, 0);
-                self.operations.push(Operation {
-                    client,
-                    key,
-                    invoked_ns,
-                    returned_ns,
-                    revision,
-                    action,
-                });
-                false
+            Err(status) => status,
+        };
+        self.load.record_error(&status, is_write);
+        match ErrorOutcome::of(&status) {
+            // A failed read gives no information.
+            _ if !is_write => {}
+            ErrorOutcome::NotSent => {}
+            ErrorOutcome::Unknown => self.history.operations.push(operation),
+            outcome @ (ErrorOutcome::NotAccepted | ErrorOutcome::Rejected) => {
+                self.history.rejected += usize::from(outcome == ErrorOutcome::Rejected);
+                let error = status.message().to_owned();
+                self.history.failed.push(FailedWrite { operation, error });
             }
-            // A failed read gives no information, so it is not recorded.
-            (Err(_), None) => false,
         }
     }
-}
-
-/// Returns whether the connection was refused, which means that the request was never sent.
-fn was_refused(status: &Status) -> bool {
-    let mut cause = std::error::Error::source(status);
-    while let Some(error) = cause {
-        let refused = error
-            .downcast_ref::<std::io::Error>()
-            .is_some_and(|error| error.kind() == std::io::ErrorKind::ConnectionRefused);
-        if refused {
-            return true;
-        }
-        cause = error.source();
-    }
-    false
-}
-
-pub(super) fn with_timeout<T>(message: T) -> Request<T> {
-    let mut request = Request::new(message);
-    request.set_timeout(RESPONSE_TIMEOUT);
-    request
-}
-
-fn revision(header: Option<&ResponseHeader>) -> i64 {
-    header.map_or(0, |header| header.revision)
-}
-
-fn found(range: &RangeResponse) -> Option<ReadValue> {
-    range.kvs.first().map(|kv| ReadValue {
-        value: String::from_utf8_lossy(&kv.value).into_owned(),
-        mod_revision: kv.mod_revision,
-    })
-}
-
-pub(crate) async fn read(
-    kv: &mut KvClient<ClientChannel>,
-    key: &str,
-) -> Result<RoundResponse, Status> {
-    let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
-    let response = kv.range(with_timeout(request)).await?.into_inner();
-    Ok((revision(response.header.as_ref()), ClientAction::Read { found: found(&response) }))
-}
-
-pub(crate) async fn write(
-    kv: &mut KvClient<ClientChannel>,
-    key: &str,
-    value: String,
-) -> Result<RoundResponse, Status> {
-    let request = PutRequest {
-        key: key.to_owned().into(),
-        value: value.clone().into(),
-        ..PutRequest::default()
-    };
-    let response = kv.put(with_timeout(request)).await?.into_inner();
-    Ok((revision(response.header.as_ref()), ClientAction::Write { value }))
-}
-
-pub(crate) async fn delete(
-    kv: &mut KvClient<ClientChannel>,
-    key: &str,
-) -> Result<RoundResponse, Status> {
-    let request =
-        DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
-    let response = kv.delete_range(with_timeout(request)).await?.into_inner();
-    let existed = Some(response.deleted == 1);
-    Ok((revision(response.header.as_ref()), ClientAction::Delete { existed }))
-}
-
-/// Puts two keys in one transaction and returns its revision.
-async fn write_pair(
-    kv: &mut KvClient<ClientChannel>,
-    pair: &[(String, String); 2],
-) -> Result<i64, Status> {
-    let put = |(key, value): &(String, String)| {
-        let (key, value) = (key.clone().into(), value.clone().into());
-        Op::RequestPut(PutRequest { key, value, ..PutRequest::default() })
-    };
-    let success = pair.iter().map(|one| RequestOp { request: Some(put(one)) }).collect();
-    let response =
-        kv.txn(with_timeout(TxnRequest { success, ..TxnRequest::default() })).await?.into_inner();
-    Ok(revision(response.header.as_ref()))
-}
-
-/// Performs a Kubernetes-style update: puts the value if the key's mod revision is unchanged, and
-/// reads the key otherwise.
-async fn swap(
-    kv: &mut KvClient<ClientChannel>,
-    key: &str,
-    seen: Option<ReadValue>,
-    value: String,
-) -> Result<RoundResponse, Status> {
-    let mod_revision = seen.as_ref().map_or(0, |found| found.mod_revision);
-    let key = bytes::Bytes::copy_from_slice(key.as_bytes());
-    let put = PutRequest { key: key.clone(), value: value.clone().into(), ..PutRequest::default() };
-    let range = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-    let request = TxnRequest {
-        compare: vec![Compare {
-            result: CompareResult::Equal as i32,
-            target: CompareTarget::Mod as i32,
-            key,
-            target_union: Some(TargetUnion::ModRevision(mod_revision)),
-            ..Compare::default()
-        }],
-        success: vec![RequestOp { request: Some(Op::RequestPut(put)) }],
-        failure: vec![RequestOp { request: Some(Op::RequestRange(range)) }],
-    };
-    let response = kv.txn(with_timeout(request)).await?.into_inner();
-    let outcome = if response.succeeded {
-        SwapOutcome::Done
-    } else {
-        match response.responses.first().and_then(|operation| operation.response.as_ref()) {
-            Some(OpResponse::ResponseRange(range)) => SwapOutcome::Mismatch(found(range)),
-            other => {
-                return Err(Status::internal(format!("expected a range response, got {other:?}")));
-            }
-        }
-    };
-    let expected = seen.map(|found| found.value);
-    let revision = revision(response.header.as_ref());
-    Ok((revision, ClientAction::Swap { expected, value, outcome: Some(outcome) }))
 }

@@ -3,7 +3,8 @@
 //! etcd has no append. A client therefore reads all keys of a transaction at once, and then writes
 //! the longer lists on the condition that none of those keys has changed.
 //!
-//! Invariants: an element is appended once; an error leaves the outcome of a commit unknown.
+//! Invariants: an element is appended once; a commit that was not accepted or was rejected counts
+//! as aborted, and any other error leaves its outcome unknown.
 //!
 //! Must not know: which fault is injected.
 
@@ -14,10 +15,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use checkers::list_append::{ListOutcome, ListStep, ListTransaction};
-use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::response_op::Response as OpResponse;
-use proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use proto::mvccpb::KeyValue;
 use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
@@ -26,7 +26,9 @@ use tokio::task::JoinHandle;
 use tonic::Status;
 
 use super::RECOVERY_DEADLINE;
-use super::client::{RoundLoad, with_timeout};
+use super::load::RoundLoad;
+use super::outcome::ErrorOutcome;
+use super::requests::{CallOptions, mod_revision_equals};
 use crate::access::{ClientAccess, ClientChannel};
 use crate::pause;
 
@@ -220,8 +222,9 @@ impl ListWorkload {
         let serializable = self.isolation == ListIsolation::StaleReads;
         let read = |range| Some(Op::RequestRange(RangeRequest { serializable, ..range }));
         let success = ranges.into_iter().map(|range| RequestOp { request: read(range) }).collect();
-        let response =
-            kv.txn(with_timeout(TxnRequest { success, ..TxnRequest::default() })).await?;
+        let response = kv
+            .txn(CallOptions::PLAIN.request(TxnRequest { success, ..Default::default() }))
+            .await?;
         let mut lists = StoredLists::new();
         for operation in response.into_inner().responses {
             if let Some(OpResponse::ResponseRange(range)) = operation.response {
@@ -245,13 +248,9 @@ impl ListWorkload {
                 ListIsolation::Snapshot => written.contains(key),
                 ListIsolation::NoComparison => false,
             };
-            request.compare.extend(is_compared.then(|| Compare {
-                result: CompareResult::Equal as i32,
-                target: CompareTarget::Mod as i32,
-                key: key.clone().into(),
-                target_union: Some(TargetUnion::ModRevision(list.mod_revision)),
-                ..Compare::default()
-            }));
+            request
+                .compare
+                .extend(is_compared.then(|| mod_revision_equals(key, list.mod_revision)));
             if written.contains(key) {
                 let elements: Vec<String> = list.elements.iter().map(u64::to_string).collect();
                 let (key, value) = (key.clone().into(), elements.join(",").into());
@@ -259,7 +258,7 @@ impl ListWorkload {
                 request.success.push(RequestOp { request: Some(Op::RequestPut(put)) });
             }
         }
-        match kv.txn(with_timeout(request)).await {
+        match kv.txn(CallOptions::PLAIN.request(request)).await {
             Ok(response) if response.get_ref().succeeded => {
                 self.commits.fetch_add(1, Ordering::Relaxed);
                 ListOutcome::Committed(self.load.now_ns())
@@ -267,7 +266,10 @@ impl ListWorkload {
             Ok(_) => ListOutcome::Aborted(self.load.now_ns()),
             Err(status) => {
                 self.load.record_error(&status, true);
-                ListOutcome::Unknown
+                match ErrorOutcome::of(&status) {
+                    ErrorOutcome::Unknown => ListOutcome::Unknown,
+                    _ => ListOutcome::Aborted(self.load.now_ns()),
+                }
             }
         }
     }

@@ -1,42 +1,23 @@
-//! Crash rounds: three real members under load, with one fault per round followed by all checkers.
+//! The clients that work on keys during a round of `check`, a crash round or a drill, and the
+//! verdict on their history.
 //!
-//! A round starts a load on fresh keys, injects and heals a fault, and continues the load. Then the
-//! load stops and the members must agree: every acknowledged write is present, every watcher saw
-//! the store's order without gaps, duplicates or reordering, HashKV and the state digest are equal
-//! on all members, each key's history is linearizable, and multi-key transactions are strictly
-//! serializable.
+//! Invariant: a round waits for the load's counter of acknowledged writes, not for a fixed time.
 //!
-//! Invariants: a fault is injected between acknowledged writes (the round waits for the load's
-//! counter, not for a fixed time); a round whose fault could not be injected is a failure.
-//!
-//! Must not know: how the checkers work.
+//! Must not know: which faults are injected.
 
 pub(crate) mod client;
-mod fault;
 pub(crate) mod lists;
+pub(crate) mod load;
+mod outcome;
+pub(crate) mod requests;
 pub(crate) mod verdict;
-pub(crate) mod watcher;
 
-use std::path::Path;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-pub use fault::Fault;
-pub(crate) use fault::wait_for_new_write;
-
-use crate::access::ClientAccess;
-use crate::process::{self, Member, POLL, Programs, ServerKind};
-use client::RoundLoad;
-use lists::{ListClients, ListIsolation};
-use watcher::RoundsWatcher;
-
-/// The number of load clients, spread over the cluster's members.
-const CLIENTS: usize = 9;
-
-/// The number of acknowledged writes to wait for before a fault, and again after it is healed.
-const WRITES_AROUND_FAULT: u64 = 150;
+use crate::process::POLL;
+use load::RoundLoad;
 
 /// How long the cluster may take to accept writes again, and for its members to converge.
 pub(crate) const RECOVERY_DEADLINE: Duration = Duration::from_secs(60);
@@ -60,80 +41,20 @@ pub struct Summary {
     pub longest_gap_ms: u128,
 }
 
-/// Runs `rounds` rounds on one cluster in `folder`, with faults chosen randomly from `seed`.
-pub async fn run(programs: &Programs, folder: &Path, seed: u64, rounds: u64) -> Result<Summary> {
-    // Use short timers, because each round waits for an election and thirty rounds must finish
-    // within minutes.
-    let timers = ["--heartbeat-interval=100", "--election-timeout=1000"];
-    let mut members = process::cluster(programs, ServerKind::Engram, folder, 3, &timers)?;
-    for member in &mut members {
-        member.start()?;
-    }
-    for member in &mut members {
-        member.ready().await?;
-    }
-    let mut summary = Summary::default();
-    for round in 0..rounds {
-        let fault = Fault::draw(seed, round);
-        let started = Instant::now();
-        let findings = run_round(&mut members, seed, round, fault, &mut summary).await?;
-        let verdict = if findings.is_empty() { "ok" } else { "FAILED" };
-        println!("round {round} {fault:?} {verdict} in {:.1} s", started.elapsed().as_secs_f64());
-        for finding in &findings {
-            println!("  {finding}");
+impl Summary {
+    /// Returns the lines that report the counts of a suite.
+    #[must_use]
+    pub fn describe(&self, suite: &str, seed: u64) -> String {
+        let Self { completed, unknown, transactions, events, longest_gap_ms, .. } = self;
+        let mut text = format!(
+            "{suite} seed {seed}: {completed} operations completed, {unknown} unknown, {events} \
+             events checked, longest time without an acknowledged write {longest_gap_ms} ms\n"
+        );
+        if *transactions > 0 {
+            text += &format!("{suite} seed {seed}: {transactions} transactions checked\n");
         }
-        if findings.is_empty() {
-            summary.passed += 1;
-        } else {
-            summary.failed += 1;
-            println!("  again: engram-harness rounds --seed {seed} --rounds {rounds}");
-        }
+        text
     }
-    Ok(summary)
-}
-
-async fn run_round(
-    members: &mut [Member],
-    seed: u64,
-    round: u64,
-    fault: Fault,
-    summary: &mut Summary,
-) -> Result<Vec<String>> {
-    let urls: Vec<String> = members.iter().map(|member| member.client_url().to_owned()).collect();
-    let first_revision = verdict::agreed_revision(&urls).await? + 1;
-    let watchers: Vec<RoundsWatcher> =
-        urls.iter().map(|url| RoundsWatcher::start(url.clone(), first_revision)).collect();
-    let load = Arc::new(RoundLoad::new(seed, round));
-    let endpoints = ClientAccess::all_plain(&urls);
-    let clients = client::start(&load, &endpoints, CLIENTS)?;
-    let list_clients = ListClients::start(&load, &endpoints, ListIsolation::Strict)?;
-
-    wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "before the fault")
-        .await?;
-    let gap = fault.inject(members, &load).await?;
-    wait_for_acknowledged(&load, load.acknowledged() + WRITES_AROUND_FAULT, "after the fault")
-        .await?;
-
-    load.stop();
-    let mut operations = Vec::new();
-    for client in clients {
-        operations.extend(client.await?);
-    }
-    let transactions = list_clients.finish(&endpoints[0]).await?;
-    summary.transactions += transactions.len() as u64;
-    summary.longest_gap_ms = summary.longest_gap_ms.max(gap.as_millis());
-    let mut findings = verdict::check_round(
-        ServerKind::Engram,
-        &urls,
-        watchers,
-        first_revision,
-        operations,
-        summary,
-    )
-    .await?;
-    let anomalies = checkers::list_append::check(&transactions);
-    findings.extend(anomalies.iter().map(|anomaly| anomaly.finding.to_string()));
-    Ok(findings)
 }
 
 /// Waits until the load has `count` acknowledged writes.
@@ -146,4 +67,17 @@ pub(crate) async fn wait_for_acknowledged(load: &RoundLoad, count: u64, when: &s
         crate::pause::pause(POLL / 4).await;
     }
     Ok(())
+}
+
+/// Waits until a write sent after this call is acknowledged, and returns how long that took.
+pub(crate) async fn wait_for_new_write(load: &RoundLoad) -> Result<Duration> {
+    let started = Instant::now();
+    let epoch = load.next_epoch();
+    while load.acknowledged_in(epoch) == 0 {
+        if started.elapsed() > RECOVERY_DEADLINE {
+            bail!("no write was acknowledged for {RECOVERY_DEADLINE:?}");
+        }
+        crate::pause::pause(POLL / 10).await;
+    }
+    Ok(started.elapsed())
 }

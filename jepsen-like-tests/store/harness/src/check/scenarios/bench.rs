@@ -20,10 +20,10 @@ use tonic::Status;
 
 use crate::access::ClientChannel;
 use crate::check::own_cluster::{ClusterPlan, OwnCluster};
-use crate::check::watch_stream::{WatchStream, recorded_value};
+use crate::check::watch_stream::WatchStream;
 use crate::pause;
 use crate::process::POLL;
-use crate::rounds::client;
+use crate::rounds::requests::{KeyCaller, RoundResponse};
 
 /// How long a write may take, including retries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -56,12 +56,8 @@ impl ScenarioBench {
 
     /// Puts a key, and returns the revision.
     pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<i64> {
-        let noted = ClientAction::Write { value: recorded_value(value.as_bytes()) };
-        let value = value.to_owned();
-        self.run_and_record(key, Some(noted), async |kv, key| {
-            client::write(kv, key, value.clone()).await
-        })
-        .await
+        let value = bytes::Bytes::from(value.to_owned());
+        self.run_and_record(key, async |keys, key| keys.write(key, value.clone()).await).await
     }
 
     /// Puts a key for each of these numbers, all at one revision.
@@ -89,34 +85,30 @@ impl ScenarioBench {
 
     /// Deletes a key, and returns the revision.
     pub(super) async fn delete(&mut self, key: &str) -> Result<i64> {
-        self.run_and_record(key, None, async |kv, key| client::delete(kv, key).await).await
+        self.run_and_record(key, async |keys, key| keys.delete(key).await).await
     }
 
     /// Reads a key, and returns the store's revision.
     pub(super) async fn read(&mut self, key: &str) -> Result<i64> {
-        self.run_and_record(key, None, async |kv, key| client::read(kv, key).await).await
+        self.run_and_record(key, async |keys, key| keys.read(key).await).await
     }
 
     /// Returns a member's current revision. The request is not recorded.
     pub(super) async fn newest_revision(&self, at: usize) -> Result<i64> {
-        let mut kv = KvClient::new(self.cluster.sites()[at].access.dial().await?);
-        Ok(client::read(&mut kv, "newest").await?.0)
+        let mut keys = KeyCaller::new(self.cluster.sites()[at].access.dial().await?);
+        Ok(keys.read("newest").await?.0)
     }
 
     /// Retries a request until it succeeds, and records it.
     async fn run_and_record(
         &mut self,
         key: &str,
-        noted: Option<ClientAction>,
-        request: impl AsyncFn(
-            &mut KvClient<ClientChannel>,
-            &str,
-        ) -> Result<client::RoundResponse, Status>,
+        request: impl AsyncFn(&mut KeyCaller, &str) -> Result<RoundResponse, Status>,
     ) -> Result<i64> {
-        let mut kv = KvClient::new(self.connection()?);
+        let mut keys = KeyCaller::new(self.connection()?);
         let (invoked_ns, (revision, action)) = pause::until(key, REQUEST_TIMEOUT, async || {
             let invoked_ns = self.now_ns();
-            let reply = request(&mut kv, key).await.map_err(|status| status.to_string())?;
+            let reply = request(&mut keys, key).await.map_err(|status| status.to_string())?;
             Ok((invoked_ns, reply))
         })
         .await?;
@@ -126,7 +118,7 @@ impl ScenarioBench {
             invoked_ns,
             returned_ns: Some(self.now_ns()),
             revision,
-            action: noted.unwrap_or(action),
+            action,
         });
         Ok(revision)
     }

@@ -16,7 +16,7 @@ use crate::drills::cluster::DrillCluster;
 use crate::faults;
 use crate::pause::pause;
 use crate::rounds::RECOVERY_DEADLINE;
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 
 /// The interval between checks for the start of an activity.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

@@ -23,7 +23,7 @@ use rand_chacha::ChaCha8Rng;
 use super::cluster::{ClusterSetup, DrillCluster};
 use super::{DrillRun, run_under_load};
 use crate::process::{Member, Programs, ServerKind};
-use crate::rounds::client::RoundLoad;
+use crate::rounds::load::RoundLoad;
 use crate::rounds::{RECOVERY_DEADLINE, Summary};
 pub use activity::Activity;
 use cut::{Aim, NotRecovered, PowerCut, Victim};
