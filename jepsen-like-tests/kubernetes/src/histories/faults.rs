@@ -141,7 +141,7 @@ impl Faults<'_> {
     async fn lag(&self, random: &mut ChaCha8Rng, lagging: &Cell<usize>) -> Result<()> {
         let server = random.random_range(0..SERVERS);
         lagging.set(server);
-        let delay = Duration::from_millis(pick(random, &[20, 60, 120, 200, 400]));
+        let delay = Duration::from_millis(pick(random, &[20, 100, 250, 400, 600, 1_000]));
         self.cluster.set_lag(server, delay);
         self.rest(random, 5_000..15_000).await;
         self.cluster.set_lag(server, Duration::ZERO);

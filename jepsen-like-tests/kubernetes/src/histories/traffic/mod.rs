@@ -74,12 +74,14 @@ const LASTING: [(Option<Feature>, Collection); 6] = [
 ];
 
 /// The collections whose namespace or definition is deleted and created again and again.
-const PASSING: [(Option<Feature>, Collection); 5] = [
+const PASSING: [(Option<Feature>, Collection); 7] = [
     (Some(REUSED_NAMESPACES), Collection::core("ConfigMap", "h-tenant-0")),
     (Some(REUSED_NAMESPACES), Collection::custom("Widget", "h-tenant-1")),
     (Some(REUSED_DEFINITIONS), Collection::custom("Gadget", "h-main")),
     (Some(REUSED_DEFINITIONS), Collection::custom("Gizmo", "h-main")),
     (Some(REUSED_DEFINITIONS), Collection::custom("Gear", "h-main")),
+    (Some(REUSED_DEFINITIONS), Collection::custom("Lever", "h-main")),
+    (Some(REUSED_DEFINITIONS), Collection::custom("Spring", "h-main")),
 ];
 
 /// The mean interval between two operations.

@@ -6,7 +6,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::Result;
-use futures::future::join_all;
+use futures::future::{join_all, ready};
+use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
 use rand::Rng;
 use serde_json::{Value, json};
 
@@ -88,15 +89,7 @@ impl Actor<'_> {
                     self.delete_parent(collection, &describe_deletion(parents, name, Some(&uid)))
                         .await
                 }
-                None => {
-                    let created = self.send(&self.creation(parents, parent.clone())).await;
-                    if created.is_some() {
-                        self.round.counts.add("parents created again", 1);
-                        self.populate(collection).await;
-                        self.rest(5_000).await;
-                    }
-                    created.is_some()
-                }
+                None => self.create_parent(collection, parents, &parent).await,
             };
             if !has_worked {
                 self.switch_server();
@@ -105,13 +98,30 @@ impl Actor<'_> {
         }
     }
 
+    /// Creates a parent through the fastest server, fills it, and lets it live for a while.
+    async fn create_parent(
+        &mut self,
+        collection: Collection,
+        parents: Collection,
+        parent: &Value,
+    ) -> bool {
+        let creations =
+            Vec::from_iter((0..SERVERS).map(|_| self.creation(parents, parent.clone())));
+        let is_created = self.spread(&creations).any(|created| ready(created.is_some())).await;
+        if is_created {
+            self.round.counts.add("parents created again", 1);
+            let life = Duration::from_millis(self.random.random_range(1_000..7_000));
+            let round = self.round;
+            tokio::join!(round.rest(life), self.populate(collection));
+        }
+        is_created
+    }
+
     /// Deletes a parent while every server is asked to create an object in it.
     async fn delete_parent(&mut self, collection: Collection, deletion: &Message) -> bool {
         let creations = Vec::from_iter((0..SERVERS).map(|_| self.random_creation(collection)));
-        let caller = &self.traffic.caller;
-        let create = |(server, creation)| caller.send(server, creation, self.patience);
-        let creations = join_all(creations.iter().enumerate().map(create));
-        tokio::join!(creations, self.send(deletion)).1.is_some()
+        let (_, deleted) = tokio::join!(self.spread(&creations).count(), self.send(deletion));
+        deleted.is_some()
     }
 
     /// Tries to create a few objects. A new definition takes a moment to be served.
@@ -119,11 +129,18 @@ impl Actor<'_> {
         for _ in 0..10 {
             let creations =
                 Vec::from_iter((0..FIRST_OBJECTS).map(|_| self.random_creation(collection)));
-            let created = join_all(creations.iter().map(|creation| self.send(creation))).await;
+            let created: Vec<_> = self.spread(&creations).collect().await;
             if created.iter().any(Option::is_some) || !self.rest(400).await {
                 return;
             }
         }
+    }
+
+    /// Sends requests at once, each to the next server, and yields the results as they arrive.
+    fn spread<'m>(&'m self, messages: &'m [Message]) -> impl Stream<Item = Option<Value>> + 'm {
+        let servers = (0..SERVERS).cycle().skip(self.server);
+        let send = |(server, message)| self.traffic.caller.send(server, message, self.patience);
+        FuturesUnordered::from_iter(servers.zip(messages).map(send))
     }
 
     /// Repeats a creation until the object exists.
