@@ -16,13 +16,13 @@ use rand_chacha::ChaCha8Rng;
 use crate::histories::draw::{Draw, Feature};
 
 /// Watches lag and reconnect, and lists that allow it return an older state.
-pub(in crate::histories) const STALE_VIEWS: Feature = Feature { name: "stale-views", percent: 80 };
+pub(in crate::histories) const STALE_VIEWS: Feature = Feature { name: "stale-views", percent: 85 };
 /// Watches are held and then expire.
 pub(in crate::histories) const MISSED_EVENTS: Feature =
     Feature { name: "missed-events", percent: 50 };
 /// Writes fail without an effect.
 pub(in crate::histories) const REJECTED_WRITES: Feature =
-    Feature { name: "rejected-writes", percent: 80 };
+    Feature { name: "rejected-writes", percent: 85 };
 /// Writes are slow, take effect late, or lose their response.
 pub(in crate::histories) const LATE_WRITES: Feature = Feature { name: "late-writes", percent: 50 };
 
@@ -38,6 +38,9 @@ const REJECTIONS: [(u16, &str); 7] = [
     (500, "InternalError"),
     (503, "ServiceUnavailable"),
 ];
+
+/// The rejections that last: a policy denies every write that it matches.
+const DENIALS: [(u16, &str); 2] = [(403, "Forbidden"), (422, "Invalid")];
 
 /// A fault of the watches of one resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,10 +86,10 @@ impl WriteFault {
 pub(super) fn draw_watch_fault(draw: &Draw, period: u32, name: &str) -> Option<WatchFault> {
     let random = &mut draw.random(&format!("watch {name} in period {period}"));
     let (feature, fault) = match random.random_range(0..100) {
-        0..35 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 200..2000))),
-        35..38 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 2000..8000))),
-        38..43 => (STALE_VIEWS, WatchFault::Break),
-        43..50 => (MISSED_EVENTS, WatchFault::Expire),
+        0..45 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 200..2500))),
+        45..49 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 2000..8000))),
+        49..53 => (STALE_VIEWS, WatchFault::Break),
+        53..60 => (MISSED_EVENTS, WatchFault::Expire),
         _ => return None,
     };
     draw.is_on(feature).then_some(fault)
@@ -102,8 +105,12 @@ pub(super) fn draw_write_fault(
 ) -> Option<WriteFault> {
     let mut of_period = draw.random(&format!("{kind} in period {period}"));
     let random = match of_period.random_range(0..100) {
-        0..8 => &mut of_period,
-        8..60 if each.random_ratio(1, 4) => each,
+        0..4 => &mut of_period,
+        4..12 => {
+            let (code, reason) = *DENIALS.choose(&mut of_period)?;
+            return draw.is_on(REJECTED_WRITES).then_some(WriteFault::Reject(code, reason));
+        }
+        12..65 if each.random_ratio(1, 3) => each,
         _ => return None,
     };
     let fault = match random.random_range(0..100) {

@@ -135,7 +135,7 @@ fn run_jobs(state: State<'_>, random: &mut ChaCha8Rng, mode: &str) -> Vec<UserRe
     let script = if random.random_ratio(1, 6) { "false" } else { "true" };
     let job = json!({"spec": {
         "completions": random.random_range(2..16),
-        "parallelism": random.random_range(1..5),
+        "parallelism": random.random_range(1..7),
         "completionMode": mode,
         "backoffLimit": 1,
         "template": {"spec": build_task_spec(script)},
