@@ -72,15 +72,7 @@ const EXIT_REASONS: [(Api, &str); 6] = [
 pub(super) async fn run(round: &Round) -> Result<()> {
     let elected = (0..SERVERS).flat_map(|at| [(Role::Controllers, at), (Role::Scheduler, at)]);
     let places = elected.chain([(Role::Nodes, 0)]);
-    let processes = try_join_all(places.map(|(role, server)| keep_running(round, role, server)));
-    let perturbing = async {
-        round.wait_for(Phase::Faults).await;
-        round.perturber.switch(true);
-        round.wait_for(Phase::Settling).await;
-        round.perturber.switch(false);
-        anyhow::Ok(())
-    };
-    tokio::try_join!(processes, perturbing)?;
+    try_join_all(places.map(|(role, server)| keep_running(round, role, server))).await?;
     round.perturber.drain_counts(&round.counts);
     Ok(())
 }

@@ -80,6 +80,11 @@ impl Perturber {
         lock(&self.state).began = is_on.then(Instant::now);
     }
 
+    /// Returns whether the faults are on.
+    pub(super) fn is_on(&self) -> bool {
+        lock(&self.state).began.is_some()
+    }
+
     /// Returns the writes so far. All proxies wait while the guard exists.
     pub(super) fn log(&self) -> MutexGuard<'_, WriteLog> {
         lock(&self.log)

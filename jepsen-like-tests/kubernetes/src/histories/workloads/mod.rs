@@ -14,7 +14,7 @@ mod rules;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use futures::future::join_all;
+use futures::future::try_join_all;
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 use serde_json::json;
@@ -22,14 +22,16 @@ use serde_json::json;
 use super::draw::Feature;
 use super::finding::Finding;
 use super::perturb::plan::draw_millis;
-use super::round::{Round, SERVERS};
+use super::round::{Phase, Round, SERVERS};
 use super::store::{StoreHistory, elements};
 use crate::client::Client;
-use crate::pause::{self, TIMEOUT};
+use crate::pause::{self, POLL, TIMEOUT};
 use objects::{PREFIX, State};
 use request::UserRequest;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The writes of the controllers that a round aims at, for each workload and each second of faults.
+const WRITES_PER_S: usize = 4;
 
 /// Returns the requests that a user sends in a state.
 type Step = fn(State<'_>, &mut ChaCha8Rng) -> Vec<UserRequest>;
@@ -111,16 +113,34 @@ pub(super) async fn prepare(round: &Round) -> Result<()> {
     .await
 }
 
-/// Runs the workloads, and returns once the faults have ended and their last request is done.
+/// Runs the workloads while the proxies perturb the controllers, and returns after both have ended.
 pub(super) async fn run(round: &Round) -> Result<()> {
-    join_all(list_drawn(round).map(|it| drive(round, it))).await.into_iter().collect()
+    round.perturber.switch(true);
+    let driving = try_join_all(list_drawn(round).map(|it| drive(round, it)));
+    tokio::try_join!(driving, end_perturbation(round)).map(drop)
+}
+
+/// Outages of the store and of the API servers can leave the controllers little time to work. The
+/// perturbation then outlasts those faults, for at most as long again.
+async fn end_perturbation(round: &Round) -> Result<()> {
+    let began = round.now();
+    round.wait_for(Phase::Settling).await;
+    let length = round.now().saturating_sub(began);
+    let wanted = usize::try_from(length.as_secs())? * WRITES_PER_S * list_drawn(round).count();
+    while round.now() < began + length * 2 && round.perturber.log().writes.len() < wanted {
+        pause::pause(POLL).await;
+    }
+    round.perturber.switch(false);
+    round.note("the perturbation of the controllers ends");
+    Ok(())
 }
 
 async fn drive(round: &Round, workload: &Workload) -> Result<()> {
     let namespace = name_namespace(workload);
     let random = &mut round.draw.random(&namespace);
     let clients: Vec<Client> = (0..SERVERS).map(|server| round.client(server)).collect();
-    while round.rest(draw_millis(random, 200..800)).await {
+    while round.perturber.is_on() {
+        pause::pause(draw_millis(random, 200..800)).await;
         let requests = (workload.step)(State::last(&round.store.borrow(), &namespace), random);
         let client = &clients[random.random_range(..SERVERS)];
         for request in requests {

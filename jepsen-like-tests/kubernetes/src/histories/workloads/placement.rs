@@ -10,7 +10,7 @@ use super::owners::name_next;
 use super::request::{POOL, SHARED_POOL, UserRequest, build_server_spec, build_task_spec};
 
 /// The number of unfinished pods of a workload, which is more than fit at once.
-const COMPETING_PODS: usize = 5;
+const COMPETING_PODS: usize = 6;
 /// The number of nodes for preemption, each of which has room for one pod.
 const PREEMPTION_NODES: usize = 4;
 
