@@ -86,8 +86,8 @@ impl WriteFault {
 pub(super) fn draw_watch_fault(draw: &Draw, period: u32, name: &str) -> Option<WatchFault> {
     let random = &mut draw.random(&format!("watch {name} in period {period}"));
     let (feature, fault) = match random.random_range(0..100) {
-        0..45 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 200..2500))),
-        45..49 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 2000..8000))),
+        0..28 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 200..2500))),
+        28..49 => (STALE_VIEWS, WatchFault::Lag(draw_millis(random, 2500..8000))),
         49..53 => (STALE_VIEWS, WatchFault::Break),
         53..60 => (MISSED_EVENTS, WatchFault::Expire),
         _ => return None,

@@ -64,12 +64,14 @@ pub(super) fn use_host_ports(state: State<'_>, random: &mut ChaCha8Rng) -> Vec<U
 /// Publishes the devices that both workloads with claims share.
 pub(super) fn prepare_devices(state: State<'_>, _: &mut ChaCha8Rng) -> Vec<UserRequest> {
     let mut requests = vec![UserRequest::create("deviceclasses", "", "work", json!({"spec": {}}))];
-    for node in (0..2).map(|at| format!("{PREFIX}{at}")) {
+    // Most devices are on one node, so that most pods choose among the same devices.
+    for (at, count) in [10, 1].into_iter().enumerate() {
+        let node = format!("{PREFIX}{at}");
         let slice = json!({"spec": {
             "driver": "work.test",
             "nodeName": node,
             "pool": {"name": node, "generation": 1, "resourceSliceCount": 1},
-            "devices": Vec::from_iter((0..4).map(|at| json!({"name": format!("device-{at}")}))),
+            "devices": Vec::from_iter((0..count).map(|at| json!({"name": format!("gpu-{at}")}))),
         }});
         requests.push(UserRequest::create("resourceslices", "", &node, slice));
     }
