@@ -298,6 +298,12 @@ get_cargo_deny() { cargo_tool cargo-deny 0.19.0; }
 
 get_nextest() { cargo_tool cargo-nextest 0.9.132; }
 
+# The major version must be that of rustc's LLVM, which `rustc -vV` prints.
+get_llvm() {
+  from_conda "$cache/tools/llvm" llvm-tools=22
+  provides "$cache/tools/llvm/bin/llvm-cov" "$cache/tools/llvm/bin/llvm-profdata"
+}
+
 get_seaweedfs() {
   local home=$cache/tools/seaweedfs
   from_conda "$home" seaweedfs=4.18
