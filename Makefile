@@ -3,7 +3,7 @@
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .PHONY: help run run3 build measure store harness check test long fix fetch package profile release-check release bench scale sim \
-	fuzz jepsen conformance clean verify peers peers-kubernetes
+	fuzz jepsen histories conformance clean verify peers peers-kubernetes
 
 ready := build/ready.sh
 SEED ?=
@@ -91,8 +91,13 @@ sim: ## run the deterministic cluster simulation; SEED=n runs one seed, MINUTES=
 fuzz: ## run libFuzzer; TARGET=requests|bbolt|wal|log|gateway selects a target, SECONDS=n sets the time per target
 	@build/fuzz.sh "$(TARGET)" "$(or $(SECONDS),60)"
 
-jepsen: peers ## kill, pause and restart real members under load; ROUNDS=n sets the number of rounds
-	@$(ready) cargo xtask jepsen $(ROUNDS)
+jepsen: peers ## inject faults into real members under load; ROUNDS=n sets the number of rounds, MINUTES=n runs a slice of the campaign
+	@$(ready) cargo xtask jepsen $(if $(MINUTES),--minutes $(MINUTES),$(ROUNDS))
+
+histories: ## check histories at the Kubernetes API under faults; SEED=n runs one seed, MINUTES=n a slice of the campaign
+	@$(ready) build/binary.sh --suites
+	@. build/env.sh && bin/engram-kubernetes histories $(if $(SEED),--seed $(SEED)) $(ARGS) \
+		$(if $(MINUTES),--minutes $(MINUTES) --campaign "$$ENGRAM_TARGET_DIR/histories-campaign.txt")
 
 conformance: peers peers-kubernetes build ## run Kubernetes' conformance tests on a real node, as root; ARGS="--focus Job --resume"
 	@jepsen-like-tests/machines/conformance/run.sh $(ARGS)

@@ -34,7 +34,7 @@ cargo xtask <command>
   sim [SEED]      the simulated cluster; --minutes N runs a slice of the campaign
   planted [--build] [--seeds N] [simulation | histories | BUG...]
                   plant bugs in a copy of the source, which ordinary seeds must find
-  jepsen [ROUNDS] crash rounds against real members
+  jepsen [ROUNDS] crash rounds against real members; --minutes N runs a slice of the campaign
   bench           benchmark Engram against etcd
 ";
 

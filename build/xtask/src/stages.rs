@@ -268,8 +268,14 @@ pub(crate) fn planted(root: &Path, rest: &[String]) -> Result<bool> {
 
 /// Runs crash rounds against a cluster of real processes.
 pub(crate) fn jepsen(root: &Path, rest: &[String]) -> Result<bool> {
-    let rounds = rest.first().map_or("30", String::as_str);
-    run_harness_on_store(root, &["rounds", "--rounds", rounds], "quick")
+    let campaign = target(root).join("rounds-campaign.txt").display().to_string();
+    let arguments = match rest {
+        [flag, minutes] if flag == "--minutes" => {
+            vec!["--minutes", minutes, "--campaign", &campaign]
+        }
+        _ => vec!["--rounds", rest.first().map_or("30", String::as_str)],
+    };
+    run_harness_on_store(root, &[&["rounds"], &arguments[..]].concat(), "quick")
 }
 
 /// Returns the Cargo profile that `ENGRAM_BUILD` selects, or the default.
