@@ -21,6 +21,7 @@ use services::etcdserverpb::kv_client::KvClient;
 
 use super::faults::ClusterFault;
 use super::leader_track::LeaderTrack;
+use super::lock_clients::LockPlan;
 use super::own_cluster::{ClusterPlan, OwnCluster};
 use super::rare_states::{RareState, RareStates};
 use super::report::{CheckReport, RoundReport};
@@ -87,9 +88,7 @@ impl FaultInjectionPlan {
     fn draw_fault(&self, number: u64, random: &mut ChaCha8Rng) -> ClusterFault {
         let faults = self.round_faults();
         let in_turn = usize::try_from(number).ok().and_then(|number| faults.get(number));
-        // A snapshot takes as long as several other rounds.
-        let weight = |fault: &ClusterFault| if *fault == ClusterFault::Snapshot { 1 } else { 4 };
-        let drawn = faults.choose_weighted(random, weight).ok();
+        let drawn = faults.choose_weighted(random, |fault| fault.weight()).ok();
         in_turn.or(drawn).copied().unwrap_or(ClusterFault::Compact)
     }
 }
@@ -189,7 +188,8 @@ impl<'a> RoundRunner<'a> {
             clients: CLIENTS,
             is_exclusive: true,
             compacts: self.plan.compacts(),
-            is_heavy: true,
+            has_crowd: true,
+            locks: LockPlan::MANY,
         })
         .await?;
         let load = Arc::clone(&traffic.load);

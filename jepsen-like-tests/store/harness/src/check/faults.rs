@@ -91,6 +91,22 @@ impl ClusterFault {
         !self.is_of_machine() && !matches!(self, Self::Snapshot | Self::Compact)
     }
 
+    /// Returns how often the fault is drawn, relative to the others. Most races need a member that
+    /// keeps its waiting requests through a fault. A snapshot takes as long as several rounds.
+    pub(super) fn weight(self) -> u32 {
+        match self {
+            Self::Pause | Self::Cut => 10,
+            Self::Restart | Self::MoveLeader => 3,
+            Self::Snapshot => 1,
+            _ => 6,
+        }
+    }
+
+    /// Returns whether the fault ends processes, which start again when it is over.
+    pub(super) fn stops_members(self) -> bool {
+        matches!(self, Self::Kill | Self::Restart)
+    }
+
     /// Returns whether this is a disk or clock fault. Such faults are injected only on request.
     pub(super) fn is_of_machine(self) -> bool {
         self.needs_disk() || matches!(self, Self::BitFlip | Self::ClockJump)

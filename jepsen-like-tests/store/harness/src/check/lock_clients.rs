@@ -36,8 +36,15 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The number of locks, and the maximum number of `Lock` calls with one lease.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LockPlan {
-    pub(super) locks: usize,
-    pub(super) calls_max: usize,
+    locks: usize,
+    calls_max: usize,
+}
+
+impl LockPlan {
+    pub(super) const NONE: Self = Self { locks: 0, calls_max: 0 };
+    /// One lock for a cluster in use. No call is repeated, because that is not safe with etcd.
+    pub(super) const ONE: Self = Self { locks: 1, calls_max: 1 };
+    pub(super) const MANY: Self = Self { locks: 12, calls_max: 20 };
 }
 
 /// Starts the clients. Each client finishes soon after the load has stopped.

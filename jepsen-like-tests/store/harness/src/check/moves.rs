@@ -16,6 +16,7 @@ use rig::partitions::Cut;
 
 use super::judge;
 use super::known_faults::old_etcd;
+use super::lock_clients::LockPlan;
 use super::move_rig::{ENGRAM, ETCD, MoveRig, command};
 use super::traffic::{Traffic, TrafficPlan};
 use crate::pause::{pause, until};
@@ -81,7 +82,8 @@ async fn run_round(
         clients: (6, Duration::from_millis(50)),
         is_exclusive: true,
         compacts: false,
-        is_heavy: false,
+        has_crowd: false,
+        locks: LockPlan::NONE,
     })
     .await?;
     let load = traffic.load.clone();

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::arguments::CheckArguments;
 use super::judge;
 use super::leader_track::LeaderTrack;
+use super::lock_clients::LockPlan;
 use super::report::{CheckReport, RoundReport};
 use super::site::Site;
 use super::traffic::{Traffic, TrafficPlan};
@@ -127,7 +128,8 @@ async fn run_clients(
             clients,
             is_exclusive: false,
             compacts: false,
-            is_heavy: false,
+            has_crowd: false,
+            locks: LockPlan::ONE,
         })
         .await?;
         let load = Arc::clone(&traffic.load);

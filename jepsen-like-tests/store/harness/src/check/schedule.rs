@@ -73,11 +73,20 @@ impl Schedule {
         let mut schedule = Self { faults: Vec::new(), steps: Vec::new(), leader, size };
         let mut active: Vec<usize> = Vec::new();
         for index in 0..FAULT_COUNTS.choose(random).copied().unwrap_or(1) {
-            let kind = kinds.choose(random).copied().filter(|_| index > 0).unwrap_or(first);
-            let members = schedule.draw_members(random, kind);
+            let drawn = kinds.choose_weighted(random, |kind| kind.weight()).ok();
+            let mut kind = drawn.copied().filter(|_| index > 0).unwrap_or(first);
+            let mut members = schedule.draw_members(random, kind);
+            let stopped = schedule.faults.last().filter(|previous| previous.kind.stops_members());
+            let pauses_start = stopped.is_some()
+                && kinds.contains(&ClusterFault::Pause)
+                && random.random_bool(0.25);
+            if let Some(stopped) = stopped.filter(|_| pauses_start) {
+                kind = ClusterFault::Pause;
+                members.clone_from(&stopped.members);
+            }
             let cuts = schedule.draw_cuts(random, kind, &members);
             schedule.faults.push(PlannedFault { kind, members, cuts });
-            if random.random_bool(0.25) {
+            if pauses_start || random.random_bool(0.25) {
                 schedule.end_faults(random, &mut active, 0.5);
             }
             let begin = ScheduleStep::Begin(index);

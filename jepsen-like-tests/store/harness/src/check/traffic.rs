@@ -40,10 +40,6 @@ const BETWEEN_COMPACTIONS: Duration = Duration::from_millis(150);
 const COMPACTED_BEHIND_MAX: i64 = 100;
 /// How long a member may take to accept a write when a round is over.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The locks of the heavy traffic.
-const MANY_LOCKS: LockPlan = LockPlan { locks: 12, calls_max: 20 };
-/// The lock of the light traffic. No call is repeated, because that is not safe with etcd.
-const ONE_LOCK: LockPlan = LockPlan { locks: 1, calls_max: 1 };
 
 /// The configuration of a round's traffic.
 pub(super) struct TrafficPlan {
@@ -60,8 +56,9 @@ pub(super) struct TrafficPlan {
     /// compacted.
     pub(super) is_exclusive: bool,
     pub(super) compacts: bool,
-    /// Whether the crowd of clients and many locks are added. Only a test cluster gets this load.
-    pub(super) is_heavy: bool,
+    /// Whether the crowd of clients is added. Only a test cluster gets this load.
+    pub(super) has_crowd: bool,
+    pub(super) locks: LockPlan,
 }
 
 /// The responses that the clients of a round received.
@@ -138,17 +135,16 @@ impl Traffic {
         let connections = endpoints.iter().map(ClientAccess::connect_lazily);
         let connections = connections.collect::<Result<Vec<_>>>()?;
         let mut clients = KeyClients::start(&load, &endpoints, count)?;
-        if plan.is_heavy {
+        if plan.has_crowd {
             clients.add_crowd(&load, &endpoints)?;
         }
-        let locks = if plan.is_heavy { MANY_LOCKS } else { ONE_LOCK };
         Ok(Self {
             clients,
             list_clients: ListClients::start(&load, &endpoints, ListIsolation::Strict)?,
             observers,
             opener: tokio::spawn(opener),
             leases: lease_clients::start(&connections, &load),
-            locks: lock_clients::start(&connections, &load, locks),
+            locks: lock_clients::start(&connections, &load, plan.locks),
             compactor: plan.compacts.then(|| tokio::spawn(compactor)),
             _stops: StopsLoad(Arc::clone(&load)),
             load,
