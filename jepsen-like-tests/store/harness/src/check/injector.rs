@@ -41,7 +41,7 @@ pub(super) async fn run(
                 injector.active.retain(|it| *it != index);
                 injector.apply_faults().await?;
             }
-            ScheduleStep::Burst => load.send_burst(),
+            ScheduleStep::Burst { is_large } => load.send_burst(is_large),
             ScheduleStep::Wait(length) => pause(length).await,
             ScheduleStep::AwaitWrites => {
                 wait_for_new_write(load).await?;

@@ -54,8 +54,10 @@ pub(super) struct PlannedFault {
 pub(super) enum ScheduleStep {
     Begin(usize),
     End(usize),
-    /// The crowd of clients sends requests all at once.
-    Burst,
+    /// The crowd of clients sends requests all at once, with many large values or with few.
+    Burst {
+        is_large: bool,
+    },
     Wait(Duration),
     /// The majority must acknowledge writes, after an election if one is needed.
     AwaitWrites,
@@ -90,10 +92,13 @@ impl Schedule {
                 schedule.end_faults(random, &mut active, 0.5);
             }
             let begin = ScheduleStep::Begin(index);
+            // A burst matters most if the members have to queue it.
+            let stalls = matches!(kind, ClusterFault::Pause | ClusterFault::Cut);
+            let burst = ScheduleStep::Burst { is_large: stalls && random.random_bool(0.5) };
             if random.random_bool(0.3) {
-                schedule.steps.extend([ScheduleStep::Burst, draw_wait(random, BRIEF_MS), begin]);
+                schedule.steps.extend([burst, draw_wait(random, BRIEF_MS), begin]);
             } else {
-                schedule.steps.extend([begin, ScheduleStep::Burst]);
+                schedule.steps.extend([begin, burst]);
             }
             if !active.is_empty() && random.random_bool(0.6) {
                 schedule.steps.push(draw_wait(random, BRIEF_MS));
@@ -234,7 +239,7 @@ mod tests {
                     ScheduleStep::Begin(index) => active.push(*index),
                     ScheduleStep::End(index) => active.retain(|it| it != index),
                     ScheduleStep::AwaitWrites => assert!(schedule.spares_a_majority(&active)),
-                    ScheduleStep::Burst | ScheduleStep::Wait(_) => {}
+                    ScheduleStep::Burst { .. } | ScheduleStep::Wait(_) => {}
                 }
             }
             assert_eq!(active, [0; 0], "seed {seed}");

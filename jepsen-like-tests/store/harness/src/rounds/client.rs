@@ -45,7 +45,9 @@ const CANCEL_AFTER_MS: Range<u64> = 1..500;
 const CANCEL_ONE_IN: u32 = 20;
 /// The sizes of the crowd's large values, and their share.
 const LARGE_BYTES: Range<usize> = 32 << 10..768 << 10;
-const LARGE_ONE_IN: u32 = 100;
+const LARGE_ONE_IN: u32 = 200;
+/// The share in a large burst, whose values fill several batches of a server's queue.
+const LARGE_ONE_IN_BURST: u32 = 6;
 /// How long the crowd waits for its last responses after the load has stopped.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -125,6 +127,8 @@ struct RoundClient {
     written: u64,
     /// Whether the last request has failed.
     has_failed: bool,
+    /// Whether the current operation belongs to a burst with many large values.
+    is_in_large_burst: bool,
     history: KeyHistory,
 }
 
@@ -146,6 +150,7 @@ impl RoundClient {
             random: load.random(number),
             written: 0,
             has_failed: false,
+            is_in_large_burst: false,
             history: KeyHistory::default(),
         }
     }
@@ -166,11 +171,12 @@ impl RoundClient {
 
     async fn pause(&mut self) {
         if self.is_of_crowd() {
-            tokio::select! {
-                () = pause(Duration::from_millis(self.random.random_range(CROWD_PAUSE_MS))) => {}
-                () = self.load.wait_for_burst() => {}
-                () = self.load.wait_until_stopped() => {}
-            }
+            let length = Duration::from_millis(self.random.random_range(CROWD_PAUSE_MS));
+            self.is_in_large_burst = tokio::select! {
+                () = pause(length) => false,
+                is_large = self.load.wait_for_burst() => is_large,
+                () = self.load.wait_until_stopped() => false,
+            };
         } else if self.has_failed {
             // A member that is down refuses connections immediately, so pause to avoid a busy loop.
             pause(self.load.pause().max(Duration::from_millis(5))).await;
@@ -285,7 +291,8 @@ impl RoundClient {
     fn draw_value(&mut self) -> Bytes {
         self.written += 1;
         let mut value = format!("r{}c{}n{}", self.load.round(), self.number, self.written);
-        if !self.is_of_crowd() || !self.random.random_ratio(1, LARGE_ONE_IN) {
+        let one_in = if self.is_in_large_burst { LARGE_ONE_IN_BURST } else { LARGE_ONE_IN };
+        if !self.is_of_crowd() || !self.random.random_ratio(1, one_in) {
             return value.into();
         }
         value.push(' ');

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::outcome::ErrorOutcome;
@@ -24,7 +24,8 @@ pub(crate) struct RoundLoad {
     /// How long a client waits between two operations.
     between: Duration,
     stopped: watch::Sender<bool>,
-    burst: Notify,
+    /// Announces each burst, and whether it has many large values.
+    burst: watch::Sender<bool>,
     in_flight: AtomicU64,
     in_flight_max: AtomicU64,
     acknowledged: AtomicU64,
@@ -57,7 +58,7 @@ impl RoundLoad {
             started,
             between: Duration::ZERO,
             stopped: watch::Sender::new(false),
-            burst: Notify::new(),
+            burst: watch::Sender::new(false),
             in_flight: AtomicU64::new(0),
             in_flight_max: AtomicU64::new(0),
             acknowledged: AtomicU64::new(0),
@@ -111,12 +112,14 @@ impl RoundLoad {
     }
 
     /// Makes all pausing clients of the crowd send their next requests at once.
-    pub(crate) fn send_burst(&self) {
-        self.burst.notify_waiters();
+    pub(crate) fn send_burst(&self, is_large: bool) {
+        self.burst.send_replace(is_large);
     }
 
-    pub(super) async fn wait_for_burst(&self) {
-        self.burst.notified().await;
+    /// Waits for the next burst, and returns whether it has many large values.
+    pub(super) async fn wait_for_burst(&self) -> bool {
+        let mut burst = self.burst.subscribe();
+        burst.changed().await.is_ok() && *burst.borrow()
     }
 
     /// Awaits a request, which counts as in flight meanwhile. *Cancellation*: it keeps counting.
