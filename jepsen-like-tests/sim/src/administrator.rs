@@ -70,11 +70,26 @@ impl Administrator {
     async fn work(mut self, pause: Pause, (low, high): (u64, u64)) -> Self {
         while !pause.is_on() {
             self.switch_on().await;
+            self.intrude_at_once();
             clock::pass(self.operator.dice.millis(500, 9_000)).await;
             self.switch_off().await;
             clock::pass(self.operator.dice.millis(low, high)).await;
         }
         self
+    }
+
+    /// Sends requests of strangers while some members have not applied the latest change yet.
+    fn intrude_at_once(&mut self) {
+        for number in 0..4 {
+            let name = format!("stranger {}", self.operator.dice.seed());
+            let mut stranger = OperatorClient::new(&self.operator.cluster, &name);
+            tokio::spawn(async move {
+                match number % 2 {
+                    0 => stranger.read_as_stranger().await,
+                    _ => stranger.write_as_stranger().await,
+                }
+            });
+        }
     }
 
     async fn switch_on(&mut self) {
@@ -119,36 +134,39 @@ impl Administrator {
 
 /// Reads and writes as an unauthenticated client. The observers check its writes, and its reads
 /// must be rejected while authentication is definitely enabled.
-async fn intrude(mut operator: OperatorClient, pause: Pause) {
-    let mut written = 0;
+async fn intrude(mut stranger: OperatorClient, pause: Pause) {
     while !pause.is_on() {
-        clock::pass(operator.dice.millis(20, 600)).await;
-        if operator.dice.chance(500) {
-            let sent_at = operator.cluster.world.ledger.lock().newest_index();
-            let response = operator.call("read of a stranger", |process| {
-                let mut client = process.kv_of_stranger();
-                async move { client.range(requests::range(STRANGERS_KEY)).await }
-            });
-            let succeeded = matches!(response.await, Some(Ok(_)));
-            if succeeded && operator.cluster.world.ledger.lock().has_auth_since(sent_at) {
-                operator
-                    .cluster
-                    .world
-                    .report(format_args!("a stranger read while authentication was on"));
-            }
-            continue;
+        clock::pass(stranger.dice.millis(20, 600)).await;
+        match stranger.dice.chance(500) {
+            true => stranger.read_as_stranger().await,
+            false => stranger.write_as_stranger().await,
         }
-        written += 1;
-        let put = requests::put(STRANGERS_KEY, &format!("stranger-{written}"), 0);
-        let response = operator.call("put of a stranger", |process| {
+    }
+}
+
+impl OperatorClient {
+    async fn read_as_stranger(&mut self) {
+        let sent_at = self.cluster.world.ledger.lock().newest_index();
+        let response = self.call("read of a stranger", |process| {
+            let mut client = process.kv_of_stranger();
+            async move { client.range(requests::range(STRANGERS_KEY)).await }
+        });
+        let succeeded = matches!(response.await, Some(Ok(_)));
+        if succeeded && self.cluster.world.ledger.lock().has_auth_since(sent_at) {
+            self.cluster.world.report(format_args!("a stranger read while authentication was on"));
+        }
+    }
+
+    async fn write_as_stranger(&mut self) {
+        let value = format!("stranger-{}", self.cluster.world.moment());
+        let put = requests::put(STRANGERS_KEY, &value, 0);
+        let response = self.call("put of a stranger", |process| {
             let mut client = process.kv_of_stranger();
             async move { client.put(put).await }
         });
         drop(response.await);
     }
-}
 
-impl OperatorClient {
     /// Creates a user without a password, with a role of the same name that may access every key.
     async fn make_user(&mut self, name: &str) {
         let role = pb::AuthRoleAddRequest { name: name.to_owned() };

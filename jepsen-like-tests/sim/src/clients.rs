@@ -26,7 +26,7 @@ use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use tokio::sync::watch as channel;
 
-use crate::cluster::{ROOT, SimCluster, WORKER};
+use crate::cluster::{ROOT, SimCluster, SimProcess, WORKER};
 use crate::features::Feature;
 use crate::plan::SimPlan;
 use crate::requests::LIMITED;
@@ -108,6 +108,18 @@ impl SimLoad {
         self.phase.send_replace(phase);
     }
 
+    /// Writes a new value through a process, at once or a moment later.
+    pub(crate) async fn write_once(self: Arc<Self>, process: Arc<SimProcess>) {
+        let name = format!("writer-{}", self.cluster.world.moment());
+        let mut rpc = RpcClient::new(&self.cluster, &name, WORKER);
+        rpc.pinned = Some(process);
+        let longest_ms = *rpc.dice.pick(&[0, 10, 100]);
+        rpc.pause(longest_ms).await;
+        let number = rpc.dice.below(ranges::KEYS);
+        let put = ranges::put(&mut rpc.dice, number, &name.into());
+        drop(self.execute(&mut rpc, &put).await);
+    }
+
     /// Returns the recorded operations. Call it after all clients have finished.
     pub(crate) fn operations(&self) -> Vec<Operation> {
         self.operations.lock().clone()
@@ -119,7 +131,7 @@ impl SimLoad {
     }
 
     /// Waits while the load is paused, and returns false once it is stopped.
-    async fn goes_on(&self) -> bool {
+    pub(crate) async fn goes_on(&self) -> bool {
         let mut phases = self.phase.subscribe();
         let phase = phases.wait_for(|phase| *phase != LoadPhase::Paused).await;
         phase.is_ok_and(|phase| *phase == LoadPhase::Running)

@@ -15,6 +15,8 @@ use crate::random::Dice;
 pub enum Feature {
     /// An operator adds, promotes and removes members.
     Joins,
+    /// The cluster grows from one member to three before the faults, as it does with kubeadm.
+    Growth,
     /// An operator changes the peer URLs of members.
     Updates,
     /// Members lose their data, and restart with their old flags.
@@ -49,6 +51,8 @@ pub enum Feature {
     HeldLanes,
     /// Leaders hand over their leadership.
     Transfers,
+    /// The leadership moves every second, while writes are pending and tasks are slow.
+    Churn,
     /// Events such as a vote trigger faults.
     Triggers,
     /// Ready tasks run in a random order.
@@ -83,6 +87,7 @@ impl Feature {
     /// The features that a run with [`Feature::Moves`] never has.
     const EXCLUDED_BY_MOVES: &[Self] = &[
         Self::Joins,
+        Self::Growth,
         Self::Updates,
         Self::Wipes,
         Self::DamagedDisks,
@@ -91,6 +96,7 @@ impl Feature {
         Self::Alarms,
         Self::Repairs,
         Self::Spares,
+        Self::Churn,
         Self::RateLimits,
         Self::Locks,
         Self::Inspections,
@@ -100,9 +106,11 @@ impl Feature {
     fn per_mille(self) -> u32 {
         match self {
             Self::Moves => 100,
-            Self::Alarms | Self::FullDisks | Self::Spares | Self::RateLimits => 200,
-            Self::Users | Self::StoppedClocks | Self::DamagedDisks | Self::Updates => 300,
-            Self::Wipes | Self::Starvation | Self::Pauses => 350,
+            Self::Spares | Self::RateLimits => 200,
+            Self::Alarms | Self::FullDisks | Self::Churn => 250,
+            Self::StoppedClocks | Self::DamagedDisks | Self::Updates => 300,
+            Self::Users | Self::Pauses => 350,
+            Self::Growth | Self::Wipes | Self::Starvation => 400,
             Self::Repairs => 600,
             Self::Crashes | Self::Partitions | Self::Transfers => 800,
             Self::Shuffling | Self::Steps => 750,

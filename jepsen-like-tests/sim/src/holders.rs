@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::clients::SimLoad;
 use crate::clock;
 use crate::cluster::{SimCluster, SimProcess};
 use crate::features::Feature;
@@ -37,7 +38,7 @@ pub(crate) struct Holders {
 }
 
 impl Holders {
-    pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> Self {
+    pub(crate) fn start(cluster: &Arc<SimCluster>, load: &Arc<SimLoad>, plan: &SimPlan) -> Self {
         let stopped = Arc::new(AtomicBool::new(false));
         let tasks = (0..plan.holders).map(|number| {
             let holder = Holder {
@@ -47,7 +48,7 @@ impl Holders {
                 taken: 0,
                 dice: cluster.world.dice(&format!("holder {number}")),
             };
-            tokio::spawn(holder.work())
+            tokio::spawn(holder.work(Arc::clone(load)))
         });
         let tasks = tasks.collect();
         Self { stopped, tasks }
@@ -99,8 +100,9 @@ impl Holder {
         !self.stopped.load(Ordering::Relaxed)
     }
 
-    async fn work(mut self) {
-        while self.goes_on() {
+    /// Holds one lease after another. While the load is paused, the holder obtains no new lease.
+    async fn work(mut self, load: Arc<SimLoad>) {
+        while load.goes_on().await {
             clock::pass(self.dice.millis(0, 500)).await;
             let Some(held) = self.take().await else { continue };
             for key in 0..self.dice.below(4) {

@@ -30,6 +30,7 @@
 
 mod administrator;
 mod canary;
+mod churn;
 mod clients;
 mod clock;
 mod cluster;
@@ -67,6 +68,7 @@ mod trace;
 mod trial;
 mod triggers;
 mod verdict;
+mod volume;
 mod watchers;
 mod world;
 

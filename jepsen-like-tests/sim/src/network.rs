@@ -26,6 +26,7 @@ use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
 use raft_proto::peer::ask_leader_response::Response as LeaderResponse;
 use store::MemberId;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use self::wire::Link;
 use crate::canary::Canary;
@@ -93,6 +94,8 @@ struct NetworkState {
     renewals: BTreeMap<i64, peer::AskLeaderResponse>,
     /// The member whose next replicated put is corrupted in transit.
     corrupted_next: Option<usize>,
+    /// The latest time at which a leader has sent a request that has arrived.
+    newest_delivered: Option<Instant>,
 }
 
 /// A process that peers can reach.
@@ -128,6 +131,7 @@ impl Network {
             dice: world.dice("network"),
             renewals: BTreeMap::new(),
             corrupted_next: None,
+            newest_delivered: None,
         };
         let shared = SharedNetwork {
             world: Arc::clone(world),
@@ -190,6 +194,11 @@ impl Network {
     /// Returns the latest term in which a member has sent a request as the leader.
     pub(crate) fn last_term_led_by(&self, id: MemberId) -> Option<u64> {
         self.shared.state.lock().last_terms.get(&id.0).copied()
+    }
+
+    /// Returns whether a member has received a request that a leader sent at `time` or later.
+    pub(crate) fn has_delivered_since(&self, time: Instant) -> bool {
+        self.shared.state.lock().newest_delivered >= Some(time)
     }
 
     /// Blocks or allows new calls of `from` to `to`, as a firewall in front of a port does.
@@ -262,6 +271,12 @@ impl SharedNetwork {
     /// Returns the member's running process, or `None` if the member is down.
     pub(crate) fn process(&self, member: usize) -> Option<ListeningProcess> {
         self.state.lock().processes[member].clone()
+    }
+
+    /// Records the arrival of a request that a leader has sent at `sent`.
+    fn record_delivery(&self, sent: Instant) {
+        let mut state = self.state.lock();
+        state.newest_delivered = state.newest_delivered.max(Some(sent));
     }
 
     /// Checks that a wiped member neither grants nor gets a vote.

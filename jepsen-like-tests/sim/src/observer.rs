@@ -225,7 +225,7 @@ impl Observer {
     }
 
     /// Returns the number of voters in the membership that this member knows.
-    fn voters(&self) -> usize {
+    pub(crate) fn voters(&self) -> usize {
         let member = self.member.get().and_then(Weak::upgrade);
         let members = member.map(|member| member.consensus().members()).unwrap_or_default();
         members.iter().filter(|member| !member.is_learner && !member.is_pending).count()

@@ -46,7 +46,7 @@ pub(crate) async fn start(
         updates: 0,
     };
     // A cluster needs three voters to survive the loss of one.
-    if repair::destroys_data(cluster) || plan.has_spare {
+    if repair::destroys_data(cluster) || plan.has_spare || cluster.world.has(Feature::Growth) {
         for member in plan.members..3 {
             changes.add_and_wait(member).await;
         }

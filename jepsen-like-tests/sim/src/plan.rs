@@ -78,6 +78,7 @@ impl SimPlan {
         let faults = faults.map(|(fault, ..)| fault).collect();
         let sizes = if has(Feature::Joins) { [1, 1, 1, 3, 3] } else { [3, 3, 3, 3, 5] };
         let members = *dice.pick(&sizes);
+        let members = if has(Feature::Growth) { 1 } else { members };
         let joiners = dice.between(1, 3) as usize + usize::from(members == 1);
         let weather = random_link_conditions(dice);
         let plan = Self {
@@ -101,14 +102,14 @@ impl SimPlan {
                 unsynced_bytes_max: if dice.chance(170) { 2_000 } else { 64 << 20 },
             },
             watch_limits: random_watch_limits(dice),
-            holders: dice.between(2, 8) as usize,
+            holders: dice.between(3, 12) as usize,
             lease_checkpoint_interval: *dice.pick(&[
                 Duration::from_secs(1),
                 Duration::from_secs(3),
                 Duration::from_secs(300),
             ]),
             progress_interval: *dice.pick(&[Duration::from_millis(300), Duration::from_secs(60)]),
-            joiners: if has(Feature::Joins) { joiners } else { 0 },
+            joiners: if has(Feature::Joins) { joiners } else { 2 * usize::from(members == 1) },
             has_spare: has(Feature::Spares),
             between_changes_ms: *dice.pick(&[(100, 2_000), (1_000, 6_000)]),
             strict_changes: dice.chance(500),

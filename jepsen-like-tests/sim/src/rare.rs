@@ -50,6 +50,8 @@ pub enum RareState {
     JoinerWiped,
     /// A wiped member ran under its old ID until the others reached it.
     WipedMemberStopped,
+    /// A leader created a snapshot before it had noticed the damage of its data.
+    SenderDamaged,
     /// A member was repaired.
     MemberRepaired,
     /// A member whose state differed from the others was repaired.

@@ -16,7 +16,6 @@ use tokio::time::Instant;
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::features::Feature;
-use crate::member_book::MemberFact;
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::rare::RareState;
@@ -53,8 +52,14 @@ pub(crate) async fn damage(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     let end = Instant::now() + plan.chaos;
     let damage_one = async |number: usize| {
         let mut dice = world.dice(&format!("victim {number}"));
+        let wipes =
+            world.has(Feature::Wipes) && !(world.has(Feature::DamagedDisks) && dice.chance(500));
+        let waits_for_sender = !wipes && number == 0 && dice.chance(600);
+        if waits_for_sender && damage_a_sender(cluster, plan.chaos * 3 / 4).await {
+            return;
+        }
         let delay_max_ms = *dice.pick(&[1_000, 8_000]);
-        clock::pass(dice.millis(0, delay_max_ms)).await;
+        clock::pass(dice.millis(0, delay_max_ms).min(end - Instant::now())).await;
         while !cluster.can_lose_a_voter() {
             if Instant::now() >= end {
                 return;
@@ -63,12 +68,11 @@ pub(crate) async fn damage(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         }
         let voters = cluster.sound_voters();
         let member = if dice.chance(250) { voters[0] } else { *dice.pick(&voters) };
-        add_victim(cluster, member);
-        if world.has(Feature::Wipes) && !(world.has(Feature::DamagedDisks) && dice.chance(500)) {
+        if wipes {
+            cluster.add_victim(member);
             return wipe(cluster, plan, member, &mut dice).await;
         }
-        world.note(format_args!("the data of m{member} is damaged"));
-        cluster.disks.0[member].is_damaged.store(true, Relaxed);
+        cluster.damage(member);
         if let Some(process) = cluster.process(member) {
             process.reader().record_damage(DAMAGE.to_owned());
         }
@@ -78,12 +82,11 @@ pub(crate) async fn damage(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     }
 }
 
-fn add_victim(cluster: &SimCluster, member: usize) {
-    let id = cluster.id(member);
-    cluster.roster.lock().victims.insert(member, id);
-    if cluster.config(member).upkeep.auto_repair {
-        cluster.book.lock().allow(MemberFact::Removed(id.0));
-    }
+/// Damages the first voter that sends a snapshot within `span`. Returns whether there was one.
+async fn damage_a_sender(cluster: &SimCluster, span: Duration) -> bool {
+    cluster.roster.lock().damages_next_sender = true;
+    clock::pass(span).await;
+    !std::mem::take(&mut cluster.roster.lock().damages_next_sender)
 }
 
 async fn wipe(cluster: &Arc<SimCluster>, plan: &SimPlan, member: usize, dice: &mut Dice) {
@@ -163,7 +166,7 @@ pub(crate) async fn check_divergence_is_repaired(cluster: &SimCluster) {
     let Some(member) = running.iter().copied().find(is_fit) else { return };
     let Some(process) = cluster.process(member) else { return };
     let old_id = cluster.id(member).0;
-    add_victim(cluster, member);
+    cluster.add_victim(member);
     process.observer.expect_corruption();
     cluster.disks.0[member].has_diverged.store(true, Relaxed);
     cluster.network.corrupt(member);

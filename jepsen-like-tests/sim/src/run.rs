@@ -21,8 +21,8 @@ use crate::trace::Trace;
 use crate::watchers::Watchers;
 use crate::world::SimWorld;
 use crate::{
-    administrator, clock, moves, operator, panics, partitions, repair, space_alarms, stalls, trial,
-    verdict,
+    administrator, churn, clock, moves, operator, panics, partitions, repair, space_alarms, stalls,
+    trial, verdict,
 };
 
 /// The settings of a simulation run.
@@ -166,13 +166,14 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     let changes = operator::start(cluster, plan).await;
     let watchers = Watchers::start(cluster);
     let clients = tokio::spawn(Arc::clone(load).run(plan.clone()));
-    let holders = Holders::start(cluster, plan);
+    let holders = Holders::start(cluster, load, plan);
     let alarms = space_alarms::start(cluster, plan);
     let switches = administrator::start(cluster, plan);
     let mut nemesis = Nemesis::new(cluster, plan);
     tokio::join!(
         nemesis.inject_faults(),
         stalls::disturb(cluster, plan.chaos),
+        churn::hand_over_repeatedly(cluster, load, plan.chaos),
         repair::damage(cluster, plan),
         moves::run(cluster, plan)
     );

@@ -11,21 +11,12 @@ use std::sync::atomic::Ordering;
 
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmRequest, AlarmType};
-use raft::DiskBudget;
 
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::features::Feature;
 use crate::operator_client::{OperatorClient, OperatorTask, Pause, RETRY_INTERVAL};
 use crate::plan::SimPlan;
-
-/// The free space of three disks: a nearly full disk, a disk with only the reserve left, and a disk
-/// that has exhausted its reserve.
-const LOW_BUDGETS: [DiskBudget; 3] = [
-    DiskBudget { growth_bytes: 0, follow_bytes: 2_000, reserve_bytes: 16 << 20 },
-    DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 16 << 20 },
-    DiskBudget { growth_bytes: 0, follow_bytes: 0, reserve_bytes: 0 },
-];
 
 /// Starts the operator if the run has alarms or full disks.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<OperatorClient> {
@@ -69,17 +60,15 @@ impl OperatorClient {
         let mut filled = Vec::new();
         for member in self.cluster.running() {
             if let Some(process) = self.cluster.process(member).filter(|_| self.dice.chance(500)) {
-                let (name, budget) = (process.observer.process, *self.dice.pick(&LOW_BUDGETS));
-                self.cluster.world.note(format_args!("{name} is short of space: {budget:?}"));
+                process.volume.fill(&mut self.dice);
+                let space = process.volume.measure();
+                self.cluster.world.note(format_args!("m{member} is short of space: {space:?}"));
                 process.observer.was_short.store(true, Ordering::Relaxed);
-                process.consensus().set_disk_budget(budget);
                 filled.push(process);
             }
         }
         clock::pass(self.dice.millis(200, 5_000)).await;
-        filled
-            .iter()
-            .for_each(|process| process.consensus().set_disk_budget(DiskBudget::UNLIMITED));
+        filled.iter().for_each(|process| process.volume.free());
     }
 
     /// Disarms the alarm, retrying until a member confirms it.

@@ -55,13 +55,14 @@ async fn starve_tasks(cluster: &SimCluster, end: Instant) {
     let mut dice = cluster.world.dice("starvation");
     while cluster.world.has(Feature::Starvation) && pass_before(end, dice.millis(1, 1_000)).await {
         let Some(process) = cluster.process(dice.below(cluster.size())) else { continue };
+        process.observer.schedule.redraw_lags(None);
         let span_max_ms = *dice.pick(&[50, 500, 3_000]);
         process.observer.schedule.starve(dice.millis(1, span_max_ms).min(end - Instant::now()));
     }
 }
 
 /// Lets `span` pass, but stops at `end`. Returns whether any time is left.
-async fn pass_before(end: Instant, span: Duration) -> bool {
+pub(crate) async fn pass_before(end: Instant, span: Duration) -> bool {
     clock::until(end.min(Instant::now() + span)).await;
     Instant::now() < end
 }

@@ -1,29 +1,40 @@
 //! Wraps the storage engines of a process so that the observer is notified before every write.
 //!
-//! An engine flushes on request, and may also flush spontaneously between any two writes.
+//! An engine flushes on request, and may also flush spontaneously between any two writes. The
+//! checkpoints of a damaged disk have a damaged row.
 //!
 //! Must not know: the meaning of the stored rows.
 
+use std::ops::ControlFlow;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use store::StorageError;
 use store::engine::{
-    CheckpointFile, CheckpointSink, Engine, EngineHooks, Engines, HookedEngine, MemoryEngines,
-    Operation, Space, WriteBatch,
+    Checkpoint, CheckpointFile, CheckpointSink, Direction, Engine, EngineSnapshot, Engines,
+    MemoryEngines, Operation, Space, Visitor, WriteBatch,
 };
 
 use crate::observer::Observer;
 use crate::random::Dice;
 
 /// The generations of a member's storage engine, each wrapped to notify the observer of writes.
+#[derive(Clone)]
 pub(crate) struct ObservedEngines {
     inner: MemoryEngines,
     observer: Arc<Observer>,
-    /// The schedule of spontaneous flushes.
-    flushes: Arc<SpontaneousFlushes>,
+    faults: Arc<EngineFaults>,
+}
+
+/// The ways in which the engines of a process differ from a plain engine in memory.
+pub(crate) struct EngineFaults {
+    pub(crate) flushes: SpontaneousFlushes,
     /// If set, the engine occasionally loses rows.
-    loss: Option<Arc<RowLoss>>,
+    pub(crate) loss: Option<RowLoss>,
+    /// Returns whether the checkpoint that is being created has a damaged row.
+    pub(crate) is_damaged: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// The settings for flushes that an engine performs without a request.
@@ -57,21 +68,14 @@ impl ObservedEngines {
     pub(crate) fn new(
         inner: MemoryEngines,
         observer: &Arc<Observer>,
-        flushes: SpontaneousFlushes,
-        loss: Option<RowLoss>,
+        faults: EngineFaults,
     ) -> Self {
-        let (observer, flushes) = (Arc::clone(observer), Arc::new(flushes));
-        Self { inner, observer, flushes, loss: loss.map(Arc::new) }
+        Self { inner, observer: Arc::clone(observer), faults: Arc::new(faults) }
     }
 
     fn wrap_engine(&self, engine: Arc<dyn Engine>) -> Arc<dyn Engine> {
-        let hooks = WriteObserver {
-            observer: Arc::downgrade(&self.observer),
-            engine: Arc::clone(&engine),
-            flushes: Arc::clone(&self.flushes),
-            loss: self.loss.clone(),
-        };
-        Arc::new(HookedEngine::new(engine, hooks))
+        let observer = Arc::downgrade(&self.observer);
+        Arc::new(ObservedEngine { observer, engine, faults: Arc::clone(&self.faults) })
     }
 }
 
@@ -81,13 +85,7 @@ impl Engines for ObservedEngines {
     }
 
     fn receive(&self) -> Result<Box<dyn CheckpointSink>, StorageError> {
-        let engines = Self {
-            inner: self.inner.clone(),
-            observer: Arc::clone(&self.observer),
-            flushes: Arc::clone(&self.flushes),
-            loss: self.loss.clone(),
-        };
-        Ok(Box::new(ObservedSink { sink: self.inner.receive()?, engines }))
+        Ok(Box::new(ObservedSink { sink: self.inner.receive()?, engines: self.clone() }))
     }
 }
 
@@ -120,29 +118,85 @@ impl CheckpointSink for ObservedSink {
     }
 }
 
-/// Engine hooks that notify the observer before every write.
-struct WriteObserver {
+/// One generation of the engine.
+struct ObservedEngine {
     /// The observer to notify. The reference is weak to avoid a cycle, because the observer's
     /// reader holds the engine.
     observer: Weak<Observer>,
     engine: Arc<dyn Engine>,
-    flushes: Arc<SpontaneousFlushes>,
-    loss: Option<Arc<RowLoss>>,
+    faults: Arc<EngineFaults>,
 }
 
-impl EngineHooks for WriteObserver {
-    fn before_write(&self, batch: WriteBatch) -> WriteBatch {
+impl Engine for ObservedEngine {
+    fn write(&self, batch: WriteBatch) -> Result<(), StorageError> {
         if let Some(observer) = self.observer.upgrade() {
             observer.check_state();
         }
-        if self.flushes.dice.lock().chance(self.flushes.per_mille) {
+        let EngineFaults { flushes, loss, .. } = &*self.faults;
+        if flushes.dice.lock().chance(flushes.per_mille) {
             // A failed flush can be ignored, because the next flush retries it.
             drop(self.engine.flush());
         }
-        match &self.loss {
-            Some(loss) => maybe_drop_row(batch, loss),
-            None => batch,
+        match loss {
+            Some(loss) => self.engine.write(maybe_drop_row(batch, loss)),
+            None => self.engine.write(batch),
         }
+    }
+
+    fn checkpoint(&self, dir: &Path) -> Result<Box<dyn Checkpoint>, StorageError> {
+        let sound = self.engine.checkpoint(dir)?;
+        let is_alive = self.observer.upgrade().is_some_and(|observer| !observer.is_dead());
+        if !(is_alive && (self.faults.is_damaged)()) {
+            return Ok(sound);
+        }
+        // The checksums of the files are computed afterwards, so they cover the damaged bytes.
+        let copy = sound.open()?;
+        let mut damage = WriteBatch::new();
+        copy.scan(Space::KeyValues, &[], None, Direction::Descending, &mut |name, _| {
+            damage.put(Space::KeyValues, name.to_vec(), vec![0xff; 2]);
+            ControlFlow::Break(())
+        })?;
+        copy.write(damage)?;
+        copy.checkpoint(dir)
+    }
+
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.engine.get(space, key)
+    }
+
+    fn multi_get(&self, space: Space, keys: &[&[u8]]) -> Result<Vec<Option<Bytes>>, StorageError> {
+        self.engine.multi_get(space, keys)
+    }
+
+    fn scan(
+        &self,
+        space: Space,
+        from: &[u8],
+        to: Option<&[u8]>,
+        direction: Direction,
+        visit: Visitor<'_>,
+    ) -> Result<(), StorageError> {
+        self.engine.scan(space, from, to, direction, visit)
+    }
+
+    fn snapshot(&self) -> Box<dyn EngineSnapshot + '_> {
+        self.engine.snapshot()
+    }
+
+    fn flush(&self) -> Result<(), StorageError> {
+        self.engine.flush()
+    }
+
+    fn persisted(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, StorageError> {
+        self.engine.persisted(space, key)
+    }
+
+    fn reclaim(&self) -> Result<(), StorageError> {
+        self.engine.reclaim()
+    }
+
+    fn file_bytes(&self) -> u64 {
+        self.engine.file_bytes()
     }
 }
 

@@ -78,7 +78,7 @@ impl SimWorld {
 
     /// Announces an event on a member, at which a fault may strike.
     pub(crate) fn signal(&self, trigger: Trigger, member: usize) {
-        // Nobody listens outside the time of the faults.
+        // The channel has a receiver only while faults are injected.
         let _ = self.events.send((trigger, member));
     }
 
@@ -93,7 +93,7 @@ impl SimWorld {
 
     /// Returns whether a member's task may have to wait although it is ready.
     pub(crate) fn delays_tasks(&self) -> bool {
-        self.has(Feature::Starvation) || self.has(Feature::Pauses)
+        self.has(Feature::Starvation) || self.has(Feature::Pauses) || self.has(Feature::Churn)
     }
 
     /// Counts a successful response that was compared with a model, and reports a difference.

@@ -1,12 +1,14 @@
 //! Sends requests to the KV service, and checks each response against the model.
 //!
 //! Invariants checked: a response names only a revision that its member has published to watchers.
-//! A read fails as compacted, or as too new, only if it names such a revision.
+//! A read fails as compacted, or as too new, only if it names such a revision. A linearizable
+//! request succeeds only after the leader has reached another member.
 //!
 //! Must not know: which faults are active.
 
 use std::time::Duration;
 
+use anyhow::{Result, ensure};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{self as pb, RangeRequest, RangeResponse};
@@ -76,8 +78,21 @@ impl RpcClient {
         }
         self.check(reply, |response| {
             reply.process.observer.check_published(kv_model::revision_of(response));
-            kv_model::check(&self.world().ledger.lock(), floor, request, response)
+            kv_model::check(&self.world().ledger.lock(), floor, request, response)?;
+            if is_serializable(request) { Ok(()) } else { self.check_confirmation(reply) }
         });
+    }
+
+    /// Checks that the leader has reached another member during a linearizable request. Without
+    /// that, the response is right only by luck, and few schedules would show that it can be stale.
+    fn check_confirmation(&self, reply: &RpcReply<Response>) -> Result<()> {
+        let may_be_alone = self.world().has(Feature::Joins) || reply.process.observer.voters() < 3;
+        let may_use_source = self.world().has(Feature::Moves);
+        ensure!(
+            may_be_alone || may_use_source || self.cluster.network.has_delivered_since(reply.sent),
+            "it succeeded, but no message that the leader sent during the call has arrived"
+        );
+        Ok(())
     }
 
     /// Compacts a recent revision, and checks that no member serves an older one afterwards.

@@ -19,6 +19,7 @@ use prost::Message;
 use proto::metadata::{REQUIRE_LEADER, REQUIRE_LEADER_ON};
 use proto::status::EtcdError;
 use server::methods::{METHODS, Method};
+use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataValue;
@@ -33,6 +34,8 @@ use crate::requests::{LIMITED, SKIPPED_AUTH_CHANGES};
 use crate::world::SimWorld;
 
 const ATTEMPTS_MAX: usize = 3;
+/// A timeout that exceeds the request timeout of every member.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// One client's connection to the cluster.
 pub(super) struct RpcClient {
@@ -43,7 +46,9 @@ pub(super) struct RpcClient {
     pub(super) pinned: Option<Arc<SimProcess>>,
     /// The member that has answered the previous call. It gets most of the next calls, because
     /// one faulty member would otherwise keep all clients waiting.
-    responsive: Option<usize>,
+    pub(super) responsive: Option<usize>,
+    /// Whether calls wait until the member itself gives up, unless they are cancelled.
+    pub(super) is_patient: bool,
     name: String,
 }
 
@@ -71,6 +76,7 @@ pub(super) enum CallFailure {
 pub(super) struct RpcReply<T> {
     pub(super) rpc: &'static str,
     pub(super) process: Arc<SimProcess>,
+    pub(super) sent: Instant,
     /// The newest revision that any member had published when the request was sent.
     pub(super) floor: i64,
     /// The revision that the serving member had published then.
@@ -89,8 +95,8 @@ impl<T> RpcReply<T> {
     }
 
     pub(super) fn map<U>(self, convert: impl FnOnce(T) -> U) -> RpcReply<U> {
-        let Self { rpc, process, floor, local_floor, result } = self;
-        RpcReply { rpc, process, floor, local_floor, result: result.map(convert) }
+        let Self { rpc, process, sent, floor, local_floor, result } = self;
+        RpcReply { rpc, process, sent, floor, local_floor, result: result.map(convert) }
     }
 }
 
@@ -102,6 +108,7 @@ impl RpcClient {
             user: user.to_owned(),
             pinned: None,
             responsive: None,
+            is_patient: false,
             name: name.to_owned(),
         }
     }
@@ -179,7 +186,7 @@ impl RpcClient {
     }
 
     async fn attempt(&mut self, rpc: &'static str, request: Bytes) -> RpcReply<Bytes> {
-        let RpcReply { process, floor, local_floor, result, .. } =
+        let RpcReply { process, sent, floor, local_floor, result, .. } =
             self.open(rpc, stream::iter([request]).boxed()).await;
         let result = match result {
             Ok(mut responses) => {
@@ -192,7 +199,7 @@ impl RpcClient {
             }
             Err(failure) => Err(failure),
         };
-        RpcReply { rpc, process, floor, local_floor, result }
+        RpcReply { rpc, process, sent, floor, local_floor, result }
     }
 
     /// Starts a call, and waits until its responses begin.
@@ -203,11 +210,14 @@ impl RpcClient {
     ) -> BoxFuture<'_, RpcReply<Streaming<Bytes>>> {
         Box::pin(async move {
             let process = self.pick().await;
+            let sent = Instant::now();
             let floor = self.world().ledger.lock().newest();
             let local_floor = process.observer.published();
             let timeout = if self.world().has(Feature::Cancellations) && self.dice.chance(150) {
                 let longest_ms = *self.dice.pick(&[2, 20, 200]);
                 self.dice.millis(0, longest_ms)
+            } else if self.is_patient {
+                PATIENT_TIMEOUT
             } else {
                 let longest_ms = *self.dice.pick(&[2_000, 4_000, 12_000]);
                 self.dice.millis(500, longest_ms)
@@ -224,7 +234,7 @@ impl RpcClient {
                 Err(CallFailure::Rejected(status)) => status.message(),
             };
             self.world().note(format_args!("{name} {member} {rpc} after {floor}: {outcome}"));
-            RpcReply { rpc, process, floor, local_floor, result }
+            RpcReply { rpc, process, sent, floor, local_floor, result }
         })
     }
 

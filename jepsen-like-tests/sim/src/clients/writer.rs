@@ -11,7 +11,8 @@ use checkers::history::{ClientAction, Operation, SwapOutcome};
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use proto::etcdserverpb::{self as pb, RangeRequest, TxnRequest};
-use tokio::time::Instant;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, timeout};
 
 use super::kv_model::revision_of;
 use super::rpc::{CallFailure, Retry, RpcClient};
@@ -30,11 +31,21 @@ pub(super) struct KeyClient {
     lease: Option<i64>,
     /// The last key that this client saw and its value, which the next compare-and-swap expects.
     last_seen: Option<(String, Option<String>)>,
+    /// The calls that continue while the client does other work.
+    slow_calls: Vec<JoinHandle<Option<usize>>>,
 }
 
 impl KeyClient {
     pub(super) fn new(load: &Arc<SimLoad>, rpc: RpcClient, number: usize) -> Self {
-        Self { load: Arc::clone(load), rpc, number, written: 0, lease: None, last_seen: None }
+        Self {
+            load: Arc::clone(load),
+            rpc,
+            number,
+            written: 0,
+            lease: None,
+            last_seen: None,
+            slow_calls: Vec::new(),
+        }
     }
 
     pub(super) async fn work(mut self, plan: SimPlan) {
@@ -63,6 +74,8 @@ impl KeyClient {
             self.rpc.pause(plan.pause_max_ms).await;
             clock::until(next).await;
         }
+        // A panic in a call has already been reported.
+        drop(futures::future::join_all(self.slow_calls).await);
     }
 
     fn new_value(&mut self) -> String {
@@ -144,8 +157,21 @@ impl KeyClient {
         .await;
     }
 
+    /// Sends a request, and turns to another member if the response is slow. The call continues, so
+    /// a faulty member collects pending requests while the other members stay busy.
     async fn send(&mut self, request: Request) {
-        drop(self.load.execute(&mut self.rpc, &request).await);
+        let load = Arc::clone(&self.load);
+        let mut rpc = self.rpc.fork();
+        rpc.is_patient = true;
+        let mut call = tokio::spawn(async move {
+            drop(load.execute(&mut rpc, &request).await);
+            rpc.responsive
+        });
+        let ended = timeout(self.rpc.dice.millis(200, 1_000), &mut call).await;
+        if ended.is_err() {
+            self.slow_calls.push(call);
+        }
+        self.rpc.responsive = ended.ok().and_then(Result::ok).flatten();
     }
 
     async fn write_many(&mut self) {
@@ -166,7 +192,8 @@ impl KeyClient {
             Some(lease) => {
                 let key = format!("leased{}", self.rpc.dice.below(4));
                 let put = requests::put(&key, &self.new_value(), lease);
-                self.send(Request::RequestPut(put)).await;
+                // The call must end before the client revokes the lease.
+                drop(self.load.execute(&mut self.rpc, &Request::RequestPut(put)).await);
             }
             None => self.lease = self.rpc.grant().await,
         }

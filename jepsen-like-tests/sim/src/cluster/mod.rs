@@ -33,6 +33,7 @@ use crate::canary::Canary;
 use crate::clock::{self, ClockFaults};
 use crate::disk::SimLogFiles;
 use crate::durability::Disks;
+use crate::features::Feature;
 use crate::limits;
 use crate::member_book::{MemberBook, MemberFact};
 use crate::network::{Network, peer_url};
@@ -40,7 +41,8 @@ use crate::observer::{Observer, ProcessName};
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::schedule::SimService;
-use crate::state::{ObservedEngines, RowLoss, SpontaneousFlushes};
+use crate::state::{EngineFaults, ObservedEngines, RowLoss, SpontaneousFlushes};
+use crate::volume::SimVolume;
 use crate::world::SimWorld;
 
 /// The user that administers the cluster when authentication is enabled.
@@ -56,6 +58,7 @@ pub(crate) struct SimProcess {
     worker: SimService,
     root: SimService,
     pub(crate) observer: Arc<Observer>,
+    pub(crate) volume: SimVolume,
     /// Whether the process runs under the ID of a member whose data it has lost.
     is_impostor: bool,
     is_claimed: AtomicBool,
@@ -388,6 +391,11 @@ impl SimCluster {
             false => observer.open(&member),
         }
         member.consensus().set_disk_budget(raft::DiskBudget::UNLIMITED);
+        let volume = SimVolume::default();
+        if self.world.has(Feature::FullDisks) {
+            let volume = volume.clone();
+            schedule.enter(|| member.monitor_volume("data", move || Ok(volume.measure())));
+        }
         if let Some(source) = &self.source {
             schedule.enter(|| member.start_following(Some(source.dialer(&observer))));
         }
@@ -408,6 +416,7 @@ impl SimCluster {
             worker,
             root,
             observer,
+            volume,
             is_impostor,
             is_claimed: false.into(),
         });
@@ -417,7 +426,7 @@ impl SimCluster {
         Ok(())
     }
 
-    fn parts(&self, observer: &Arc<Observer>) -> MemberParts {
+    fn parts(self: &Arc<Self>, observer: &Arc<Observer>) -> MemberParts {
         let member = observer.process.member;
         let disk = &self.disks.0[member];
         let sync_takes = *self.seeds.lock().pick(&[1, 1, 1, 5, 30, 200]);
@@ -443,8 +452,11 @@ impl SimCluster {
         };
         let mut clock_dice = self.world.dice(&format!("clock of {}", observer.process));
         let wrapper = Arc::clone(observer);
+        let cluster = Arc::downgrade(self);
+        let is_damaged = move || cluster.upgrade().is_some_and(|it| it.is_sender_damaged(member));
+        let faults = EngineFaults { flushes, loss, is_damaged: Box::new(is_damaged) };
         MemberParts {
-            engines: Arc::new(ObservedEngines::new(disk.engines.clone(), observer, flushes, loss)),
+            engines: Arc::new(ObservedEngines::new(disk.engines.clone(), observer, faults)),
             log_files: Arc::new(SimLogFiles {
                 files: disk.take_over_log(),
                 power_cuts: Arc::clone(&observer.schedule.power_cuts),

@@ -1,6 +1,7 @@
 //! Tracks the voters, so that lasting faults and removals together never take a majority.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering::Relaxed;
 
 use raft::ClusterMember;
 use store::MemberId;
@@ -8,6 +9,7 @@ use store::limits::IDENTITY_VERSION;
 
 use super::SimCluster;
 use crate::member_book::MemberFact;
+use crate::rare::RareState;
 
 /// The voters, and the changes to them that restrict further faults.
 #[derive(Default)]
@@ -20,6 +22,8 @@ pub(crate) struct Roster {
     pub(crate) wiped: BTreeSet<usize>,
     /// The members that cannot rely on a repair, for a reason in `docs/reference/repair.md`.
     pub(crate) unrepairable: BTreeSet<usize>,
+    /// Whether the next voter that sends a snapshot has damage that it has not noticed yet.
+    pub(crate) damages_next_sender: bool,
 }
 
 impl SimCluster {
@@ -42,8 +46,8 @@ impl SimCluster {
         }
     }
 
-    /// Returns the voters that have their data, and whose removal nobody has requested. The spare
-    /// does not count, because it only takes the place of another voter.
+    /// Returns the voters that have their data, and whose removal was not requested. The spare does
+    /// not count, because it only takes the place of another voter.
     pub(crate) fn sound_voters(&self) -> Vec<usize> {
         self.sample_voters();
         let (roster, book) = (self.roster.lock(), self.book.lock());
@@ -67,6 +71,33 @@ impl SimCluster {
     pub(crate) fn can_remove(&self, member: usize) -> bool {
         let victims = self.roster.lock().victims.len();
         victims == 0 || self.sound_voters().iter().filter(|it| **it != member).count() > victims
+    }
+
+    /// Records that the data of a member is about to be damaged or lost.
+    pub(crate) fn add_victim(&self, member: usize) {
+        let id = self.id(member);
+        self.roster.lock().victims.insert(member, id);
+        if self.config(member).upkeep.auto_repair {
+            self.book.lock().allow(MemberFact::Removed(id.0));
+        }
+    }
+
+    /// Damages the data of a member, which does not notice that at once.
+    pub(crate) fn damage(&self, member: usize) {
+        self.add_victim(member);
+        self.world.note(format_args!("the data of m{member} is damaged"));
+        self.disks.0[member].is_damaged.store(true, Relaxed);
+    }
+
+    /// Returns whether a member that creates a snapshot has damaged data.
+    pub(super) fn is_sender_damaged(&self, member: usize) -> bool {
+        let is_due = self.roster.lock().damages_next_sender;
+        if is_due && self.can_lose_a_voter() && self.sound_voters().contains(&member) {
+            self.roster.lock().damages_next_sender = false;
+            self.damage(member);
+            self.world.reach(RareState::SenderDamaged);
+        }
+        self.disks.0[member].is_damaged.load(Relaxed)
     }
 
     /// Returns the ID that a member had when its data was damaged or lost.

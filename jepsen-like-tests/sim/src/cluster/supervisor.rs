@@ -1,8 +1,8 @@
 //! Starts, stops and repairs members as the binary and its service manager do. A process may die
 //! at any step of its repair.
 //!
-//! Invariants checked: a member with sound data always starts, and stops by itself only if it was
-//! removed. At most one member is being repaired at a time.
+//! Invariants checked: a member with sound data always starts, reports no damage, and stops by
+//! itself only if it was removed. At most one member is being repaired at a time.
 
 use std::io;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ fn check_removal(cluster: &SimCluster, process: &SimProcess) -> bool {
     }
     let mut book = cluster.book.lock();
     if !book.may_be_removed(id) {
-        cluster.world.report(format_args!("{name} exits as removed, but nobody has removed it"));
+        cluster.world.report(format_args!("{name} exits as removed, but no removal was requested"));
     }
     book.certain.insert(MemberFact::Removed(id));
     cluster.world.reach(RareState::RemovedMemberStopped);
@@ -140,6 +140,11 @@ async fn find_damage(cluster: &SimCluster, process: &SimProcess, interval: Durat
         clock::pass(interval).await;
         if cluster.disks.0[process.observer.process.member].is_damaged.load(Relaxed) {
             process.reader().record_damage(DAMAGE.to_owned());
+        } else if let Some(damage) = process.reader().damage()
+            && !(process.is_claimed() || process.observer.is_disregarded())
+        {
+            let name = process.observer.process;
+            cluster.world.report(format_args!("{name} has a sound disk, but reports: {damage}"));
         }
     }
 }

@@ -97,6 +97,7 @@ struct StreamDirection {
     lane: Lane,
     from: usize,
     to: usize,
+    carries_requests: bool,
 }
 
 impl StreamDirection {
@@ -127,12 +128,15 @@ impl StreamDirection {
 
     async fn next<T>(&self, receiver: &mut mpsc::UnboundedReceiver<InTransit<T>>) -> Option<T> {
         let arrival = async {
-            let InTransit { item, arrives, breaks } = receiver.recv().await?;
+            let InTransit { item, sent, arrives, breaks } = receiver.recv().await?;
             clock::until(arrives).await;
             self.shared.pass_gate(self.from, self.to, self.lane).await;
             if breaks || !self.wait_until_restored().await {
                 self.connection.sever();
                 return None;
+            }
+            if self.carries_requests {
+                self.shared.record_delivery(sent);
             }
             Some(item)
         };
@@ -153,12 +157,13 @@ impl StreamDirection {
         let mut last = Instant::now();
         while let Some(item) = items.next().await {
             let fate = self.shared.fate(self.from, self.to);
-            let arrives = last.max(Instant::now() + fate.latency);
+            let sent = Instant::now();
+            let arrives = last.max(sent + fate.latency);
             last = arrives;
             // TCP retransmits a lost segment after a delay, so the stream stalls.
             let arrives = if fate.is_lost { arrives + fate.timeout / 4 } else { arrives };
             last = last.max(arrives);
-            if sender.send(InTransit { item, arrives, breaks: fate.is_reset }).is_err() {
+            if sender.send(InTransit { item, sent, arrives, breaks: fate.is_reset }).is_err() {
                 return;
             }
         }
@@ -177,6 +182,7 @@ impl StreamDirection {
 
 struct InTransit<T> {
     item: T,
+    sent: Instant,
     arrives: Instant,
     breaks: bool,
 }
@@ -196,8 +202,10 @@ impl Link {
             lane: self.lane,
             from,
             to,
+            carries_requests: true,
         };
-        let back = StreamDirection { from: to, to: from, ..direction.clone() };
+        let back =
+            StreamDirection { from: to, to: from, carries_requests: false, ..direction.clone() };
         (direction, back)
     }
 
@@ -370,7 +378,10 @@ impl PeerHandler for Link {
     ) -> BoxFuture<'_, Result<peer::AppendResponse, PeerError>> {
         self.shared.inspect(self.observer.process.member, self.to, &mut request);
         let carried = request.clone();
+        let shared = Arc::clone(&self.shared);
+        let sent = Instant::now();
         let call = Arc::new(move |target: ListeningProcess| {
+            shared.record_delivery(sent);
             let request = carried.clone();
             async move { target.handler.heartbeat(request).await }.boxed()
         });

@@ -50,6 +50,8 @@ struct ScheduleState {
     yields_per_mille: u32,
     /// The probability, in thousandths, that a step of a thread is late.
     late_steps_per_mille: u32,
+    /// The share of the groups that are slow, in thousandths.
+    slow_per_mille: u32,
     groups: [TaskGroup; GROUPS],
     /// The time of the latest turn, and the number of turns at that time.
     turns: (Instant, u32),
@@ -82,11 +84,11 @@ impl Schedule {
         let mut draw = |feature, shares: &[u32]| *dice.pick(shares) * u32::from(world.has(feature));
         let yields_per_mille = draw(Feature::Shuffling, &[50, 300, 600]);
         let late_steps_per_mille = draw(Feature::Steps, &[2, 10, 30, 200]);
-        let slow_per_mille = draw(Feature::Starvation, &[0, 0, 100, 250]);
+        let slow_per_mille = draw(Feature::Starvation, &[0, 100, 100, 250]);
         let now = Instant::now();
         let groups = std::array::from_fn(|_| TaskGroup {
             held_until: now,
-            lag_max_ms: if dice.chance(slow_per_mille) { *dice.pick(&[3, 20, 100]) } else { 0 },
+            lag_max_ms: draw_lag_max_ms(&mut dice, slow_per_mille),
         });
         Arc::new(Self {
             world: Arc::clone(world),
@@ -97,6 +99,7 @@ impl Schedule {
                 dice,
                 yields_per_mille,
                 late_steps_per_mille,
+                slow_per_mille,
                 groups,
                 turns: (now, 0),
                 log_step: (ThreadStep::Acknowledge, now),
@@ -123,6 +126,16 @@ impl Schedule {
         let group = self.draw_group();
         self.world.note(format_args!("m{} starves group {group} for {span:?}", self.member));
         self.hold(group, span);
+    }
+
+    /// Chooses other groups to be slow, so that one run tries many orders of the same tasks.
+    /// `per_mille` replaces the usual share of slow groups for this draw.
+    pub(crate) fn redraw_lags(&self, per_mille: Option<u32>) {
+        let state = &mut *self.state.lock();
+        let per_mille = per_mille.unwrap_or(state.slow_per_mille);
+        for group in &mut state.groups {
+            group.lag_max_ms = draw_lag_max_ms(&mut state.dice, per_mille);
+        }
     }
 
     /// Ends all pauses and all starvation early.
@@ -219,6 +232,10 @@ impl Schedule {
             self.world.signal(Trigger::Purge, self.member);
         }
     }
+}
+
+fn draw_lag_max_ms(dice: &mut Dice, slow_per_mille: u32) -> u64 {
+    if dice.chance(slow_per_mille) { *dice.pick(&[3, 20, 100]) } else { 0 }
 }
 
 impl Scheduler for Schedule {
