@@ -38,7 +38,7 @@ use anyhow::{Context, Result, bail};
 
 pub use ports::{free_port_with, free_ports};
 #[cfg(feature = "servers")]
-pub use process::{Process, tail, with_this_thread};
+pub use process::{Process, find_panic, tail, with_this_thread};
 
 /// Returns the cache directory for downloaded and built programs: `ENGRAM_CACHE`, or else
 /// `~/.cache/engram`.

@@ -143,6 +143,15 @@ pub fn tail(log: &Path) -> String {
     lines.into_iter().rev().collect::<Vec<_>>().join("\n")
 }
 
+/// Describes the first panic of a Rust or Go program in a log.
+#[must_use]
+pub fn find_panic(log: &Path) -> Option<String> {
+    let text = std::fs::read(log).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let line = text.lines().find(|it| it.contains("panicked at") || it.starts_with("panic:"))?;
+    Some(format!("{}: {line}", log.display()))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -179,6 +188,19 @@ mod tests {
         let message = process.ended().expect("it has ended");
         assert_eq!(message, "short ended with exit status: 3; its output: why");
         assert_eq!(process.resident_bytes(), 0);
+    }
+
+    #[test]
+    fn panics_of_rust_and_go_are_found_in_a_log() {
+        let log = tempfile::NamedTempFile::new().expect("a file");
+        for (line, is_panic) in [
+            ("thread 'main' (7) panicked at src/a.rs:1:1:", true),
+            ("panic: runtime error", true),
+            ("post-timeout activity, panicked: false", false),
+        ] {
+            std::fs::write(&log, format!("ready\n{line}\n")).expect("written");
+            assert_eq!(find_panic(log.path()).is_some_and(|it| it.ends_with(line)), is_panic);
+        }
     }
 
     #[test]

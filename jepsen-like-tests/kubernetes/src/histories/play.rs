@@ -173,11 +173,7 @@ fn find_panics(round: &Round) -> Result<Vec<Finding>> {
     for entry in std::fs::read_dir(&round.folder)? {
         let path = entry?.path();
         if path.extension().is_some_and(|it| it == "log") {
-            let log = String::from_utf8_lossy(&std::fs::read(&path)?).into_owned();
-            let panic =
-                log.lines().find(|it| it.contains("panicked at") || it.starts_with("panic:"));
-            let describe = |line| Finding::new("process", format!("{}: {line}", path.display()));
-            findings.extend(panic.map(describe));
+            findings.extend(rig::find_panic(&path).map(|text| Finding::new("process", text)));
         }
     }
     Ok(findings)

@@ -22,9 +22,11 @@ struct StatePage {
     digest: String,
 }
 
-/// Returns whether the member at `url` has a state digest, as Engram does and etcd does not.
-pub(crate) async fn is_served(url: &str) -> Result<bool> {
-    Ok(http_client::send_request(url, "GET", STATE_PATH, "", &[]).await?.code != 404)
+/// Returns whether a member serves a state digest at `url`. etcd has none, and neither has a port
+/// that serves only gRPC.
+pub(crate) async fn is_served(url: &str) -> bool {
+    let response = http_client::send_request(url, "GET", STATE_PATH, "", &[]).await;
+    response.is_ok_and(|response| response.code == 200)
 }
 
 /// Waits until all members have the same applied index, and returns a description if their digests

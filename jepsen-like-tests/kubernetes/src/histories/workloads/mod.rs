@@ -98,11 +98,13 @@ pub(super) async fn prepare(round: &Round) -> Result<()> {
     }
     let client = round.client(0);
     for request in requests {
-        let response = request.send(&client, TIMEOUT).await?;
-        // Two workloads may create the same shared object.
-        if !response.status.is_success() && response.status != 409 {
-            bail!("{request:?}: {}", String::from_utf8_lossy(&response.body));
-        }
+        let create = async || match request.send(&client, TIMEOUT).await {
+            // Another workload, or an attempt with an unknown outcome, may have created the object.
+            Ok(response) if response.status.is_success() || response.status == 409 => Ok(()),
+            Ok(response) => Err(String::from_utf8_lossy(&response.body).into_owned()),
+            Err(error) => Err(format!("{error:#}")),
+        };
+        pause::until(&format!("{request:?}"), TIMEOUT, create).await?;
     }
     pause::until("the nodes accept pods", TIMEOUT, async || {
         let store = round.store.borrow();

@@ -160,6 +160,11 @@ impl<'a> RoundRunner<'a> {
             round.fault_ns = (round.fault_ns.0.max(began_ns), round.span_ns.1);
             vec![unavailability_finding(fault, &error)]
         });
+        for text in self.cluster.find_panics() {
+            // The log keeps the panic, so each later round would report it again.
+            self.numbers = 0..0;
+            findings.push(Finding { promise: Promise::Serves, text, evidence: Vec::new() });
+        }
         if !self.cluster.is_engram {
             report.take_known(&mut findings, &NOT_PROMISED_BY_ETCD);
         }
@@ -241,7 +246,7 @@ impl<'a> RoundRunner<'a> {
             self.has_paused = schedule.faults.iter().any(|it| it.kind == ClusterFault::Pause);
             injector::run(&schedule, cluster, load, rare).await?;
         } else {
-            (round.action, findings) = fault.inject_alone(cluster, random, load).await?;
+            (round.action, findings) = fault.inject_alone(cluster, random, load, rare).await?;
         }
         cluster.all_ready().await?;
         wait_for_new_write(load).await?;
@@ -256,7 +261,7 @@ impl<'a> RoundRunner<'a> {
     async fn compare_members(&self, revision: i64) -> Result<Option<Finding>> {
         let sites = self.cluster.sites();
         let differ = judge::check_agreement(sites, revision).await?;
-        if differ.is_some() || !self.cluster.is_engram {
+        if differ.is_some() || !self.cluster.has_digest {
             return Ok(differ);
         }
         let urls = Vec::from_iter(sites.iter().map(|site| site.access.url().to_owned()));

@@ -154,6 +154,7 @@ fn find_unchecked(counts: &CheckCounts) -> Option<&'static str> {
         ("lease", counts.leases),
         ("lock", counts.rare.count(RareState::LockHeld)),
         ("comparison", counts.rare.count(RareState::Comparison)),
+        ("rejected write", counts.rare.count(RareState::Rejected)),
     ];
     checked.into_iter().find(|(_, count)| *count == 0).map(|(name, _)| name)
 }
@@ -169,6 +170,8 @@ mod tests {
         counts.rare.add(RareState::Comparison, 1);
         assert_eq!(find_unchecked(&counts), Some("lock"));
         counts.rare.add(RareState::LockHeld, 1);
+        assert_eq!(find_unchecked(&counts), Some("rejected write"));
+        counts.rare.add(RareState::Rejected, 1);
         assert_eq!(find_unchecked(&counts), None);
     }
 }

@@ -8,7 +8,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use checkers::finding::{Finding, Promise};
 use clap::ValueEnum;
 use futures::StreamExt as _;
@@ -19,9 +19,11 @@ use rig::partitions::Cut;
 use services::etcdserverpb::kv_client::KvClient;
 
 use super::own_cluster::OwnCluster;
+use super::rare_states::{RareState, RareStates};
 use super::site::Site;
 use crate::pause;
 use crate::process::{Member, POLL};
+use crate::rounds::RECOVERY_DEADLINE;
 use crate::rounds::load::RoundLoad;
 
 /// The count and concurrency of the small writes that force a snapshot. etcd keeps 5000 log entries
@@ -146,13 +148,14 @@ impl ClusterFault {
         cluster: &mut OwnCluster,
         random: &mut ChaCha8Rng,
         load: &RoundLoad,
+        rare: &mut RareStates,
     ) -> Result<(String, Vec<Finding>)> {
         let leader = cluster.leader().await?;
         let follower = (leader + random.random_range(1..cluster.size().max(2))) % cluster.size();
         let at = if random.random_bool(0.6) { leader } else { follower };
         let mut found = Vec::new();
         let done = match self {
-            Self::Snapshot => force_snapshot(cluster, follower).await?,
+            Self::Snapshot => force_snapshot(cluster, follower, rare).await?,
             Self::Compact => "compacted all the time".to_owned(),
             Self::PowerLoss => cluster.target(at, random, load, &mut found).lose_power().await?,
             Self::PowerLossAll => {
@@ -172,8 +175,13 @@ impl ClusterFault {
 }
 
 /// Makes a follower lag until it needs a snapshot, and describes the result.
-async fn force_snapshot(cluster: &OwnCluster, follower: usize) -> Result<String> {
+async fn force_snapshot(
+    cluster: &OwnCluster,
+    follower: usize,
+    rare: &mut RareStates,
+) -> Result<String> {
     let ((), is_sent) = send_snapshot(cluster, follower, async || Ok(())).await?;
+    rare.add(RareState::SnapshotSent, is_sent.into());
     let name = &cluster.sites()[follower].name;
     Ok(match is_sent {
         true => format!("sent {name} a snapshot"),
@@ -218,19 +226,17 @@ async fn overflow_log(site: &Site) -> Result<()> {
         let kv = KvClient::new(site.access.dial().await?);
         let value = bytes::Bytes::from(vec![b'x'; bytes]);
         let writes = (0..count).map(|_| {
-            let (mut kv, value) = (kv.clone(), value.clone());
-            async move {
-                let put = PutRequest { key: "much".into(), value, ..PutRequest::default() };
-                kv.put(put).await
-            }
+            let mut kv = kv.clone();
+            let put =
+                PutRequest { key: "much".into(), value: value.clone(), ..PutRequest::default() };
+            // A write can fail during an election. No checker reads this key, so it is repeated.
+            let write = async move || kv.put(put.clone()).await.map_err(|error| error.to_string());
+            pause::until("a write that fills the log", RECOVERY_DEADLINE, write)
         });
         let mut written = futures::stream::iter(writes).buffer_unordered(at_once);
-        let mut acknowledged = 0;
         while let Some(response) = written.next().await {
-            // Some writes are rejected during a leader election.
-            acknowledged += usize::from(response.is_ok());
+            response?;
         }
-        ensure!(acknowledged * 20 > count * 19, "{acknowledged} of {count} writes were accepted");
     }
     Ok(())
 }

@@ -54,8 +54,10 @@ pub(super) struct OwnCluster {
     proxies: PeerProxies,
     /// The server version that the members report.
     pub(super) version: String,
-    /// Whether the members are Engram, which has a state digest.
+    /// Whether the members are Engram, which promises more than etcd.
     pub(super) is_engram: bool,
+    /// Whether the members' client ports serve a state digest.
+    pub(super) has_digest: bool,
 }
 
 impl OwnCluster {
@@ -87,7 +89,8 @@ impl OwnCluster {
             ids: Vec::new(),
             proxies: PeerProxies::open(&pairs).await?,
             version: String::new(),
-            is_engram: false,
+            is_engram: is_engram(&program).await,
+            has_digest: false,
         };
         for (number, spec) in specs.into_iter().enumerate() {
             let mut spec = spec
@@ -108,7 +111,7 @@ impl OwnCluster {
             "the fault `clock-jump` needs a server that reads its clock through a shared libc"
         );
         cluster.read_statuses().await?;
-        cluster.is_engram = digest::is_served(cluster.sites[0].access.url()).await?;
+        cluster.has_digest = digest::is_served(cluster.sites[0].access.url()).await;
         Ok(cluster)
     }
 
@@ -144,6 +147,11 @@ impl OwnCluster {
     /// Copies the members' data from the disks of [`Self::start_for`] to the cluster's folder.
     pub(super) fn save_data(&self) {
         self.members.iter().for_each(Member::save_data);
+    }
+
+    /// Returns the first panic in the log of each member.
+    pub(super) fn find_panics(&self) -> Vec<String> {
+        self.members.iter().filter_map(|member| rig::find_panic(member.log())).collect()
     }
 
     pub(super) fn size(&self) -> usize {
@@ -253,4 +261,11 @@ impl OwnCluster {
         }
         Ok(sent as u64)
     }
+}
+
+/// Returns whether the output of `--version` names Engram.
+async fn is_engram(program: &Path) -> bool {
+    let output = rig::server::command(program, &["--version"]).output();
+    let output = tokio::time::timeout(RECOVERY_DEADLINE, output).await;
+    matches!(output, Ok(Ok(output)) if String::from_utf8_lossy(&output.stdout).contains("Engram"))
 }

@@ -17,6 +17,7 @@ pub(super) enum RareState {
     MajorityLost,
     PauseAtStart,
     LeaderReplaced,
+    SnapshotSent,
     Crowded,
     NotAccepted,
     Rejected,
@@ -31,11 +32,12 @@ pub(super) enum RareState {
 
 impl RareState {
     /// Each state, and its name in the plural.
-    pub(super) const NAMES: [(Self, &'static str); 14] = [
+    pub(super) const NAMES: [(Self, &'static str); 15] = [
         (Self::OverlappingFault, "faults during another fault"),
         (Self::MajorityLost, "faults that spared no majority"),
         (Self::PauseAtStart, "pauses of a starting member"),
         (Self::LeaderReplaced, "rounds that replaced the leader"),
+        (Self::SnapshotSent, "snapshots for a lagging member"),
         (Self::Crowded, "rounds with hundreds of requests in flight"),
         (Self::NotAccepted, "writes that were not accepted"),
         (Self::Rejected, "rejected writes"),

@@ -130,6 +130,8 @@ impl Member {
         command
             .args(&self.arguments)
             .env("PATH", std::env::var_os("PATH").unwrap_or_default())
+            // This variable switches a fault on in a build with planted bugs.
+            .envs(std::env::var_os("ENGRAM_PLANTED").map(|bug| ("ENGRAM_PLANTED", bug)))
             .env("HOME", std::env::var_os("HOME").unwrap_or_default());
         let name = self.program.display().to_string();
         self.process = Some(Process::start(&name, command, &self.log)?);

@@ -63,7 +63,7 @@ impl<'a> JobTally<'a> {
         let Some(job) = job.filter(|it| !is_ending(it)) else { return };
         if is_released && !is_recorded(job, pod) {
             self.discarded.insert(uid(pod));
-            if self.doubts == 0 {
+            if self.discarded.len() > self.doubts {
                 audit.report("job-counts", change, "the Job gives the pod up without counting it");
             }
         }
