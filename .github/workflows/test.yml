@@ -34,6 +34,11 @@ jobs:
           go-version-file: jepsen-like-tests/rig/peers/etcd/go.mod
           cache: false
 
+      # RocksDB, cargo's tools, the S3 server and LLVM's tools come from conda-forge.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+
       - name: Install the Rust version of Cargo.toml
         run: |
           version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
