@@ -104,8 +104,8 @@ type SearchResult = std::result::Result<(u64, String), String>;
 struct Search<'a> {
     copy: SourceCopy,
     seeds_max: &'a str,
-    /// Whether a seed of the simulation passes while all bugs are switched off.
-    controls: BTreeMap<u64, bool>,
+    /// Whether a seed of a harness passes while all bugs are switched off.
+    controls: BTreeMap<(&'static str, u64), bool>,
 }
 
 impl Search<'_> {
@@ -118,19 +118,19 @@ impl Search<'_> {
             let last_line = errors.lines().last().or(text.lines().last()).unwrap_or_default();
             return Ok(Err(format!("{}: {last_line}", output.status)));
         };
-        // Only the simulation repeats a seed exactly.
-        if bug.finder == Finder::Simulation && !self.passes_without_bugs(seed)? {
+        if !self.passes_without_bugs(bug.finder, seed)? {
             return Ok(Err(format!("seed {seed} also fails without the bug: {message}")));
         }
         Ok(Ok((seed, message.to_owned())))
     }
 
-    fn passes_without_bugs(&mut self, seed: u64) -> Result<bool> {
-        if !self.controls.contains_key(&seed) {
-            let output = self.prepare(Finder::Simulation, seed, "1").output();
-            self.controls.insert(seed, output.context("running the simulation")?.status.success());
+    fn passes_without_bugs(&mut self, finder: Finder, seed: u64) -> Result<bool> {
+        let key = (finder.name(), seed);
+        if !self.controls.contains_key(&key) {
+            let output = self.prepare(finder, seed, "1").output();
+            self.controls.insert(key, output.context("running the harness")?.status.success());
         }
-        Ok(self.controls[&seed])
+        Ok(self.controls[&key])
     }
 
     /// Returns the command that runs seeds until the first fails, with all bugs switched off.

@@ -26,6 +26,7 @@ use needs::{Availability, Provider};
 use progress::Progress;
 use report::StageReport;
 use rotation::{LastPasses, TimeBudget};
+pub(crate) use run::command_for;
 use run::{LINTED, Stage, StageOutcome, run_program};
 use suite::Suite;
 use suites::SUITES;
@@ -71,11 +72,17 @@ pub(crate) fn test(root: &Path) -> Result<bool> {
     // Timing-sensitive tests need the CPUs, so they start only after the builds have ended.
     println!("waiting for the third-party programs");
     prefetch.wait().context("waiting for build/fetch.sh")?;
+    for suite in SUITES.iter().filter(|suite| suite.runs_first) {
+        report.add(suite.name, run_suite(root, suite, Tier::Test, &mut provider));
+    }
+    if report.has_failed() {
+        return Ok(report.print());
+    }
     report.add(ALL.name, ALL.run(root, &mut provider));
     let documentation = cargo_tests::documentation_stage(root);
     report.add(documentation.name, run::run_counted(root, &documentation));
     let (mut paired, mut alone, mut skipped) = (Vec::new(), Vec::new(), Vec::new());
-    for suite in SUITES {
+    for suite in SUITES.iter().filter(|suite| !suite.runs_first) {
         match prepare(root, suite, Tier::Test, &mut provider) {
             Ok(stage) if suite.runs_alone => alone.push(stage),
             Ok(stage) => paired.push(stage),
@@ -303,7 +310,7 @@ pub(crate) fn bench(root: &Path, rest: &[String]) -> Result<bool> {
     let program = |name| root.join("bin").join(name).display().to_string();
     let stored = run_program(root, &program("engram-harness"), &arguments)?;
     let table = |name| run_program(root, &program("engram-kubernetes"), &[name]);
-    Ok(stored && table("bench")? && table("bench-controllers")?)
+    Ok(stored & table("bench")? & table("bench-controllers")?)
 }
 
 #[cfg(test)]

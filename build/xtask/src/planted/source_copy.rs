@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use walkdir::WalkDir;
 
 use super::bug::{PlantedBug, plant};
+use crate::stages::command_for;
 
 /// The top-level directories that contain no source.
 const NOT_SOURCE: &[&str] = &["target", "bin", "dist", "engram-dev"];
@@ -52,7 +52,7 @@ impl SourceCopy {
 
     /// Builds a program, with every bug in it and none switched on.
     pub(crate) fn build(&self, program: &str) -> Result<()> {
-        let mut command = Command::new("cargo");
+        let mut command = command_for("cargo");
         // Naming one small test gives every dependency the features that it has in `cargo test`.
         command.args(["build", "--quiet", "--locked", "--workspace", "--test", "wire"]);
         command.args(["--bin", program]).current_dir(&self.folder);

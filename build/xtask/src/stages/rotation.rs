@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use super::count::Count;
 use super::suite::Suite;
 
-/// The time at which each suite last passed, on any version of the source.
+/// The time at which each suite last passed, on any version of the source, or lost its place.
 pub(super) struct LastPasses {
     path: PathBuf,
     times: BTreeMap<String, SystemTime>,
@@ -31,12 +31,16 @@ impl LastPasses {
         suites.sort_by_key(|suite| self.times.get(suite.name));
     }
 
-    /// Records a run of a suite, if it has passed.
+    /// Records a run of a suite. A suite that fails keeps its place for one more run. After a second
+    /// failure it goes last, so that it cannot use up the time of every run.
     pub(super) fn record(&mut self, name: &str, count: Count, now: SystemTime) -> Result<()> {
-        if count.failed > 0 || count.passed == 0 {
+        if count.passed + count.failed == 0 {
             return Ok(());
         }
-        self.times.insert(name.to_owned(), now);
+        let failure = format!("{name} (failed)");
+        let has_failed_before = self.times.remove(&failure).is_some();
+        let keeps_place = count.failed > 0 && !has_failed_before;
+        self.times.insert(if keeps_place { failure } else { name.to_owned() }, now);
         let json = serde_json::to_vec(&self.times)?;
         std::fs::write(&self.path, json).with_context(|| self.path.display().to_string())
     }
@@ -83,6 +87,24 @@ mod tests {
         let mut suites = suites.each_ref();
         load().sort(&mut suites);
         assert_eq!(suites.map(|it| it.name), ["skipped", "new", "fails", "old", "recent"]);
+    }
+
+    #[test]
+    fn a_suite_that_keeps_failing_does_not_starve_the_others() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut passes = LastPasses::load(folder.path().join("passes.json"));
+        let suites = ["fails", "passes"].map(suite);
+        let firsts = [0, 1, 2, 3].map(|second| {
+            let mut suites = suites.each_ref();
+            passes.sort(&mut suites);
+            let name = suites[0].name;
+            let count = Count { passed: 1, failed: (name == "fails").into() };
+            passes
+                .record(name, count, SystemTime::UNIX_EPOCH + Duration::from_secs(second))
+                .unwrap();
+            name
+        });
+        assert_eq!(firsts, ["fails", "fails", "passes", "fails"]);
     }
 
     #[test]

@@ -84,7 +84,7 @@ impl StageOutcome {
 
 /// Returns a command without the variables that cargo set for xtask itself. Otherwise build scripts
 /// that watch those variables would rerun, and their dependents would be recompiled.
-pub(super) fn command_for(program: impl AsRef<OsStr>) -> Command {
+pub(crate) fn command_for(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();

@@ -33,6 +33,8 @@ pub(crate) struct Suite {
     pub(crate) needs: &'static str,
     /// Whether no other suite may run at the same time.
     pub(crate) runs_alone: bool,
+    /// Whether `make test` runs the suite before the Rust tests, and stops if it fails.
+    pub(crate) runs_first: bool,
     runner: Runner,
     whole: &'static str,
     sample: Option<&'static str>,
@@ -58,6 +60,7 @@ impl Suite {
             budget_minutes,
             needs: "",
             runs_alone: false,
+            runs_first: false,
             runner,
             whole,
             sample: None,
@@ -97,6 +100,11 @@ impl Suite {
     /// Marks a suite that must run alone, because it measures time or opens thousands of ports.
     pub(super) const fn alone(self) -> Self {
         Self { runs_alone: true, ..self }
+    }
+
+    /// Marks a cheap check of the source.
+    pub(super) const fn first(self) -> Self {
+        Self { runs_first: true, ..self }
     }
 
     /// Marks a suite whose limits hold only for the optimised binary.

@@ -25,12 +25,13 @@ const fn on_nodes(name: &'static str, minutes: u64, arguments: &'static str) -> 
 /// All suites, in the order in which they run. Each row gives the name, the time budget in minutes
 /// and the arguments for `make long`.
 pub(crate) const SUITES: &[Suite] = &[
-    script("linters", 5, "build/lint.sh --all").needs("linters").sample("build/lint.sh"),
+    script("linters", 5, "build/lint.sh --all").needs("linters").sample("build/lint.sh").first(),
     script("rustdoc", 5, "build/rustdoc.sh"),
     script("fetch command", 1, "build/fetch/test.sh").whole_in_test(),
     script("cargo-deny", 1, "build/deny.sh --advisories")
         .needs("cargo-deny")
-        .sample("build/deny.sh"),
+        .sample("build/deny.sh")
+        .first(),
     store("differential, keys", 4, "diff --rpcs keys --conversations 20 --requests 3000")
         .sample("diff --rpcs keys --conversations 2 --requests 3000")
         .in_release(),
@@ -58,9 +59,11 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs("scale")
         .sample("jepsen-like-tests/kubernetes/scale/small.sh 5")
         .alone(),
-    store("crash rounds", 10, "rounds --rounds 300")
-        .sample("rounds --rounds 20")
-        .in_release_with("rounds --rounds 100"),
+    // The first seven rounds begin with each kind of fault once.
+    store("crash rounds", 15, "rounds --rounds 60")
+        .sample("rounds --rounds 7")
+        .in_release_with("rounds --rounds 30"),
+    store("crash rounds, etcd", 5, "rounds --rounds 15 --etcd"),
     store("known faults", 3, "known-faults")
         .needs("etcd, old-etcd")
         .sample("known-faults --short")
