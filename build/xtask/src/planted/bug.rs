@@ -57,7 +57,7 @@ pub(crate) struct PlantedBug {
     pub(crate) name: String,
     /// The harness in whose folder the bug lies.
     pub(crate) finder: Finder,
-    /// False for a bug in the folder `known`, which only a scripted test must find.
+    /// False for a bug in the folder `known`, which a harness need not find.
     pub(crate) must_be_found: bool,
     /// The etcd bug that this bug reproduces, if any.
     #[cfg(test)]

@@ -192,7 +192,9 @@ pub(crate) const SUITES: &[Suite] = &[
     // The timeout is long because an IP address that a fault leaves without its Service is freed
     // only after 90 s.
     kubernetes("controllers with faults", 30, "controllers --faults --random 40 --timeout 150"),
-    kubernetes("histories", 20, "histories --rounds 10").needs("").sample("histories --seconds 30"),
+    kubernetes("histories", 20, "histories --rounds 10")
+        .needs("")
+        .sample("histories --seed 11 --seconds 30"),
     // Kubernetes passes the same rounds, which shows that the rules demand nothing unfair.
     kubernetes("histories, Kubernetes", 10, "histories --rounds 3 --kubernetes"),
     Suite::new("planted bugs, histories", 35, Runner::Xtask, "planted histories"),
