@@ -54,7 +54,7 @@ fn main() -> ExitCode {
         Some("wrap") => stages::wrap(&root, rest),
         Some("readme") => examples::run(&root, rest),
         Some("sim") => stages::sim(&root, rest),
-        Some("planted") => stages::planted(&root, rest),
+        Some("planted") => planted::run(&root, &stages::target(&root), rest),
         Some("jepsen") => stages::jepsen(&root, rest),
         Some("bench") => stages::bench(&root, rest),
         _ => {

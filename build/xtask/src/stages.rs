@@ -217,7 +217,7 @@ fn prepare(
 }
 
 /// Returns the folder that cargo builds into.
-fn target(root: &Path) -> PathBuf {
+pub(crate) fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from)
 }
 
@@ -266,11 +266,6 @@ pub(crate) fn sim(root: &Path, rest: &[String]) -> Result<bool> {
         arguments.extend(["--campaign", &campaign]);
     }
     run_program(root, "cargo", &arguments)
-}
-
-/// Runs the planted-bug suite.
-pub(crate) fn planted(root: &Path, rest: &[String]) -> Result<bool> {
-    crate::planted::run(root, &target(root), rest)
 }
 
 /// Runs crash rounds against a cluster of real processes.

@@ -31,8 +31,8 @@ impl LastPasses {
         suites.sort_by_key(|suite| self.times.get(suite.name));
     }
 
-    /// Records a run of a suite. A suite that fails keeps its place for one more run. After a second
-    /// failure it goes last, so that it cannot use up the time of every run.
+    /// Records a run of a suite. A suite that fails keeps its place for one more run. After a
+    /// second failure it goes last, so that it cannot use up the time of every run.
     pub(super) fn record(&mut self, name: &str, count: Count, now: SystemTime) -> Result<()> {
         if count.passed + count.failed == 0 {
             return Ok(());
