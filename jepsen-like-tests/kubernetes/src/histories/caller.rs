@@ -21,8 +21,8 @@ use crate::pause;
 
 /// *Source*: client-go's default.
 const RETRIES_MAX: usize = 10;
-/// This patience outlasts the API servers' request timeout of one minute.
-pub(super) const PATIENT: Duration = Duration::from_secs(70);
+/// This timeout outlasts the API servers' request timeout of one minute.
+pub(super) const LONG_TIMEOUT: Duration = Duration::from_secs(70);
 
 /// A request with its target.
 #[derive(Debug, Clone)]
@@ -59,15 +59,15 @@ impl<'a> Caller<'a> {
         Self { round, cluster, history: RefCell::default(), idle: RefCell::default(), acknowledged }
     }
 
-    /// Sends a request, with retries for as long as `patience` lasts. Returns the body of a
+    /// Sends a request, with retries until `timeout` has passed. Returns the body of a
     /// successful response.
     pub(super) async fn send(
         &self,
         server: usize,
         message: &Message,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<Value> {
-        let deadline = self.round.now() + patience;
+        let deadline = self.round.now() + timeout;
         for _ in 0..=RETRIES_MAX {
             let left = deadline.saturating_sub(self.round.now());
             let (response, body) = self.attempt(server, message, left).await?;
@@ -108,7 +108,7 @@ impl<'a> Caller<'a> {
         &self,
         server: usize,
         message: &Message,
-        patience: Duration,
+        timeout: Duration,
     ) -> Option<(ApiHttpResponse, Value)> {
         let Message { collection, name, request, query, body } = message;
         let at = self.history.borrow().calls.len();
@@ -128,7 +128,7 @@ impl<'a> Caller<'a> {
         let client = self.idle.borrow_mut()[server].pop();
         let client = client.unwrap_or_else(|| self.round.client(server));
         let sent =
-            client.send_once(method, &target, &[("Content-Type", media)], body, patience).await;
+            client.send_once(method, &target, &[("Content-Type", media)], body, timeout).await;
         self.idle.borrow_mut()[server].push(client);
         let (outcome, result) = match sent {
             Err(SendError::NotSent(_)) => (Outcome::NotSent, None),

@@ -176,8 +176,8 @@ impl<'a> Cluster<'a> {
                 self.reconcile(target)?;
             }
             for (server, client) in clients.iter().enumerate().filter(|it| self.is_starting(it.0)) {
-                let patience = SUPERVISION_INTERVAL * 8;
-                let response = client.send_once("GET", "/readyz", &[], Bytes::new(), patience);
+                let timeout = SUPERVISION_INTERVAL * 8;
+                let response = client.send_once("GET", "/readyz", &[], Bytes::new(), timeout);
                 if response.await.is_ok_and(|response| response.status == 200) {
                     self.round.note(&format!("server {server} is ready"));
                     self.servers[server].is_starting.set(false);

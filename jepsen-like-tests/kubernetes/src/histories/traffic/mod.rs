@@ -19,7 +19,7 @@ use futures::stream::FuturesUnordered;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::caller::{Caller, PATIENT};
+use super::caller::{Caller, LONG_TIMEOUT};
 use super::cluster::Cluster;
 use super::collection::Collection;
 use super::draw::{Feature, pick};
@@ -89,8 +89,8 @@ const INTERVAL: Duration = Duration::from_millis(60);
 const EARLY_READ_INTERVAL: Duration = Duration::from_millis(40);
 /// The number of operations in flight at which a server gets no more.
 const IN_FLIGHT_MAX: usize = 24;
-/// The patience of a client that gives up early.
-const IMPATIENT: Duration = Duration::from_secs(4);
+/// The timeout of a client that gives up early.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Clone, Copy)]
 enum Operation {
@@ -132,7 +132,7 @@ struct Actor<'a> {
     round: &'a Round,
     random: ChaCha8Rng,
     server: usize,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl<'a> Traffic<'a> {
@@ -168,7 +168,8 @@ impl<'a> Traffic<'a> {
         self.start_steadily("operations", INTERVAL, |mut actor| {
             let operation = pick(&mut actor.random, &operations);
             let collection = pick(&mut actor.random, &collections);
-            actor.patience = pick(&mut actor.random, &[IMPATIENT, PATIENT, PATIENT, PATIENT]);
+            actor.timeout =
+                pick(&mut actor.random, &[SHORT_TIMEOUT, LONG_TIMEOUT, LONG_TIMEOUT, LONG_TIMEOUT]);
             let count = &in_flight[actor.server];
             async move {
                 if count.get() < IN_FLIGHT_MAX {
@@ -188,7 +189,7 @@ impl<'a> Traffic<'a> {
             if self.round.draw.is_on(EARLY_READS) && self.cluster.is_starting(actor.server) {
                 let any = pick(&mut actor.random, &self.lasting);
                 let collection = pick(&mut actor.random, &[any, WIDGETS]);
-                actor.patience = Duration::from_secs(1);
+                actor.timeout = Duration::from_secs(1);
                 actor.get(collection).await;
             }
         })
@@ -227,7 +228,7 @@ impl<'a> Traffic<'a> {
 
     fn actor_with(&self, mut random: ChaCha8Rng) -> Actor<'_> {
         let server = random.random_range(0..SERVERS);
-        Actor { traffic: self, round: self.round, random, server, patience: IMPATIENT }
+        Actor { traffic: self, round: self.round, random, server, timeout: SHORT_TIMEOUT }
     }
 
     fn next_tag(&self) -> String {

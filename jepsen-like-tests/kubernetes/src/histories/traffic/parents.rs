@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::writes::{REVIEWED, describe_deletion};
 use super::{Actor, LASTING, LIMITED_MAPS, Traffic, WIDGETS};
-use crate::histories::caller::{Message, PATIENT};
+use crate::histories::caller::{LONG_TIMEOUT, Message};
 use crate::histories::collection::{Collection, DEFINITIONS, NAMESPACES};
 use crate::histories::history::{FINALIZER, Request};
 use crate::histories::round::SERVERS;
@@ -30,7 +30,7 @@ impl Traffic<'_> {
     /// Creates the lasting collections and the webhook, and waits until the controllers work.
     pub(in crate::histories) async fn prepare(&self, webhook: Value) -> Result<()> {
         let mut actor = self.actor("preparation");
-        actor.patience = PATIENT;
+        actor.timeout = LONG_TIMEOUT;
         for (_, collection) in LASTING {
             actor.insist(NAMESPACES, json!({"metadata": {"name": collection.namespace}})).await?;
         }
@@ -139,7 +139,7 @@ impl Actor<'_> {
     /// Sends requests at once, each to the next server, and yields the results as they arrive.
     fn spread<'m>(&'m self, messages: &'m [Message]) -> impl Stream<Item = Option<Value>> + 'm {
         let servers = (0..SERVERS).cycle().skip(self.server);
-        let send = |(server, message)| self.traffic.caller.send(server, message, self.patience);
+        let send = |(server, message)| self.traffic.caller.send(server, message, self.timeout);
         FuturesUnordered::from_iter(servers.zip(messages).map(send))
     }
 

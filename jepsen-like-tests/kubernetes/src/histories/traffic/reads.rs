@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::{Actor, LISTS, Traffic};
 use crate::client::WatchStream;
-use crate::histories::caller::{Message, PATIENT};
+use crate::histories::caller::{LONG_TIMEOUT, Message};
 use crate::histories::collection::Collection;
 use crate::histories::draw::pick;
 use crate::histories::history::{
@@ -40,7 +40,7 @@ impl Traffic<'_> {
     /// Waits until each server lists each lasting collection, and its cache has the last change.
     pub(in crate::histories) async fn wait_for_caches(&self) -> Result<()> {
         let mut actor = self.actor("last lists");
-        actor.patience = PATIENT;
+        actor.timeout = LONG_TIMEOUT;
         for (server, &collection) in
             (0..SERVERS).flat_map(|server| self.lasting.iter().map(move |it| (server, it)))
         {
@@ -154,7 +154,7 @@ impl Actor<'_> {
         let request = selection.request(Freshness::Latest, "");
         let call = self.traffic.caller.begin(self.server, selection.collection.key(""), request);
         let client = self.round.client(self.server);
-        let Ok(Ok(stream)) = timeout(self.patience, client.watch(&target, &[])).await else {
+        let Ok(Ok(stream)) = timeout(self.timeout, client.watch(&target, &[])).await else {
             return from;
         };
         if stream.status != 200 {

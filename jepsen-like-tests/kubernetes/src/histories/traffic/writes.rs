@@ -25,7 +25,7 @@ pub(super) const REVIEWED: &str = "histories.test/reviewed";
 impl Actor<'_> {
     /// Sends a request to the actor's server, and returns the body of a successful response.
     pub(super) async fn send(&self, message: &Message) -> Option<Value> {
-        self.traffic.caller.send(self.server, message, self.patience).await
+        self.traffic.caller.send(self.server, message, self.timeout).await
     }
 
     /// Returns the names and last known states of the clients' objects in a collection.
@@ -134,7 +134,7 @@ impl Actor<'_> {
         let name = object["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let update = Message::new(collection, &name, request, object);
         let caller = &self.traffic.caller;
-        join_all((0..SERVERS).map(|server| caller.send(server, &update, self.patience))).await;
+        join_all((0..SERVERS).map(|server| caller.send(server, &update, self.timeout))).await;
     }
 
     /// Creates a custom object, and then a dependent of it, which may have a second owner.

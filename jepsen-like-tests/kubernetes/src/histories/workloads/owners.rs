@@ -9,7 +9,7 @@ use super::objects::{PREFIX, RELEASE, State, has_job_ended, is_ready, name, text
 use super::request::{UserRequest, build_server_spec, build_task_spec};
 use crate::histories::draw::pick;
 
-/// The last run that a new CronJob is said to have had, so that its next run is due at once.
+/// The last run in the status of a new CronJob, so that its next run is due at once.
 pub(super) const LONG_AGO: &str = "2020-01-01T00:00:00Z";
 /// The number of unclaimed volumes, which is enough for every claim that may still come.
 const SPARE_VOLUMES: usize = 6;

@@ -11,7 +11,7 @@ use super::request::{POOL, SHARED_POOL, UserRequest, build_server_spec, build_ta
 
 /// The number of unfinished pods of a workload, which is more than fit at once.
 const COMPETING_PODS: usize = 6;
-/// The number of nodes for preemption, each of which has room for one pod.
+/// The number of nodes for preemption, each of which fits one pod.
 const PREEMPTION_NODES: usize = 4;
 
 fn create_node(name: &str, pool: &str, cpu: &str) -> UserRequest {

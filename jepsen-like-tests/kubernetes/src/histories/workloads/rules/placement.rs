@@ -161,7 +161,7 @@ pub(super) fn check_pod_ranges(audit: &Audit<'_>) {
     }
 }
 
-/// Each preemptor needs the room of one pod, and so has one victim. It may need another for each
+/// Each preemptor needs the CPUs of one pod, and so has one victim. It may need another for each
 /// pod that is bound meanwhile. kube-scheduler chooses again while its cache lags.
 pub(super) fn check_preemption(audit: &Audit<'_>) {
     let is_preemptor = |pod: &Value| number(&pod["spec"]["priority"]) > 0;
@@ -171,7 +171,7 @@ pub(super) fn check_preemption(audit: &Audit<'_>) {
     for change in audit.list_changes("pods") {
         let state = State::after(audit.store, change);
         if find_created(change).is_some_and(is_preemptor) {
-            // A preemptor that found room leaves no victim to the next one.
+            // A preemptor that found a free node leaves no victim to the next one.
             allowed = if waiting == 0 { 1 } else { allowed + 1 };
             waiting += 1;
             namespace = state.namespace;
