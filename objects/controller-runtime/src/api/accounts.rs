@@ -29,6 +29,8 @@ use crate::error::{is_already_exists, is_not_found};
 const NAMESPACE: &str = "kube-system";
 /// The requested lifetime of a token. *Source*: kube-controller-manager requests one hour.
 const TOKEN_SECONDS: u32 = 3600;
+/// The longest pause between attempts to create an account ahead of its use.
+const CREATION_PAUSE_MAX: Duration = Duration::from_mins(5);
 
 /// A factory for clients that authenticate as the controllers' ServiceAccounts.
 #[derive(Clone)]
@@ -46,8 +48,13 @@ impl Accounts {
     /// Creates an account before its first use. A store that is full by then would reject it, and
     /// the controller could not finish the deletions that free space.
     pub(crate) async fn create_ahead(self, name: &'static str) {
-        if let Err(error) = create_account(&Api::namespaced(self.owner, NAMESPACE), name).await {
-            tracing::debug!(name, %error, "the ServiceAccount is created at its first use");
+        let accounts = Api::namespaced(self.owner, NAMESPACE);
+        let mut pause = Duration::from_secs(1);
+        // The name is fixed, so a creation with an unknown outcome is safe to repeat.
+        while let Err(error) = create_account(&accounts, name).await {
+            tracing::debug!(name, %error, "the ServiceAccount was not created, retrying");
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(CREATION_PAUSE_MAX);
         }
     }
 
@@ -165,6 +172,21 @@ mod tests {
             async move { Ok::<_, BoxError>(response.expect("a response")) }
         });
         Client::new(send, "default")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn account_is_created_ahead_although_the_first_attempts_fail() {
+        let by_owner = Arc::default();
+        let owner = server(&by_owner, |count, _| match count {
+            0..3 => (
+                500,
+                json!({"kind": "Status", "apiVersion": "v1", "metadata": {}, "code": 500,
+                "status": "Failure", "reason": "InternalError", "message": "timed out"}),
+            ),
+            _ => (201, json!({"metadata": {"name": "job-controller"}})),
+        });
+        Accounts::new(owner.clone(), AnonymousClient(owner)).create_ahead("job-controller").await;
+        assert_eq!(*by_owner.lock(), ["POST /api/v1/namespaces/kube-system/serviceaccounts -"; 4]);
     }
 
     #[tokio::test(start_paused = true)]
