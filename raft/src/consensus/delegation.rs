@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Consensus, Core};
 use crate::errors::ProposeError;
 use crate::peer::Lane;
+use crate::propose::admission::Reserve;
 
 impl Consensus {
     /// Returns whether this member lacks the disk space to apply `command`, so that
@@ -38,7 +39,7 @@ impl Consensus {
         if !has_wire_response(&command) {
             return Err(ProposeError::NoLeader);
         }
-        let _permit = core.admission.admit(command.encoded_len(), false)?;
+        let _permit = core.admission.admit(command.encoded_len(), Reserve::NONE)?;
         let deadline = Instant::now() + core.config.timing.request_timeout();
         while Instant::now() < deadline && !core.is_stopped() {
             let seen = core.leadership();

@@ -10,8 +10,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::errors::ProposeError;
 use crate::limits;
 
-/// The number of commands by which repairs and alarms may exceed the limit.
-const RESERVE_COMMANDS: usize = 1024;
+/// The number of commands by which a kind of command may exceed the limits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Reserve(usize);
+
+impl Reserve {
+    /// Ordinary commands stay within the limits.
+    pub(crate) const NONE: Self = Self(0);
+    /// The revocations of clients release locks. They leave a part of the reserve for repairs.
+    pub(crate) const REVOCATIONS: Self = Self(512);
+    /// The reserve for repairs and alarms is bounded, because clients can send alarms.
+    pub(crate) const UPKEEP: Self = Self(1024);
+    /// The leader bounds its revocations of expired leases itself.
+    pub(crate) const EXPIRY: Self = Self(usize::MAX);
+}
 
 /// Counts the commands that this member has admitted and not yet finished. Clones share the counts.
 #[derive(Clone, Default)]
@@ -71,11 +83,11 @@ impl Admission {
         self.counts.bytes_max.store(bytes_max, Ordering::Relaxed);
     }
 
-    /// Admits a command of `bytes` bytes. Urgent commands are admitted above the limit, so that
-    /// leases expire and repairs finish even if clients keep the queue full.
+    /// Admits a command of `bytes` bytes. A command with a reserve is admitted above the limits, so
+    /// that leases expire and repairs finish even if clients keep the queue full.
     ///
     /// *Errors*: [`ProposeError::TooLarge`], [`ProposeError::TooManyRequests`].
-    pub(crate) fn admit(&self, bytes: usize, urgent: bool) -> Result<Permit, ProposeError> {
+    pub(crate) fn admit(&self, bytes: usize, reserve: Reserve) -> Result<Permit, ProposeError> {
         if bytes > limits::COMMAND_BYTES_MAX {
             return Err(ProposeError::TooLarge);
         }
@@ -83,19 +95,15 @@ impl Admission {
         let commands_before = self.counts.commands.fetch_add(1, Ordering::Relaxed);
         let bytes_before = self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
         let permit = Permit { counts: self.counts.clone(), commands: 1, bytes };
-        let full = commands_before >= self.counts.commands_max.load(Ordering::Relaxed)
-            || (bytes_before > 0
-                && bytes_before + bytes > self.counts.bytes_max.load(Ordering::Relaxed));
-        if full && !urgent {
+        let commands_max = self.counts.commands_max.load(Ordering::Relaxed);
+        let has_too_many_bytes = bytes_before > 0
+            && bytes_before + bytes > self.counts.bytes_max.load(Ordering::Relaxed);
+        if commands_before >= commands_max.saturating_add(reserve.0)
+            || (has_too_many_bytes && reserve == Reserve::NONE)
+        {
             return Err(ProposeError::TooManyRequests);
         }
         Ok(permit)
-    }
-
-    /// Returns whether there is room above the limit. It is bounded, because clients send alarms.
-    pub(crate) fn has_reserve(&self) -> bool {
-        let commands_max = self.counts.commands_max.load(Ordering::Relaxed);
-        self.commands() < commands_max.saturating_add(RESERVE_COMMANDS)
     }
 
     /// Returns the number of admitted commands that have not finished.
@@ -118,22 +126,26 @@ mod tests {
         let admission = Admission::default();
         admission.set_limits(10, 1000);
         let mut permits: Vec<Permit> =
-            (0..10).map(|_| admission.admit(1, false).expect("below the limit")).collect();
-        assert_eq!(admission.admit(1, false).err(), Some(ProposeError::TooManyRequests));
-        assert!(admission.admit(1, true).is_ok());
+            (0..10).map(|_| admission.admit(1, Reserve::NONE).expect("below the limit")).collect();
+        assert_eq!(admission.admit(1, Reserve::NONE).err(), Some(ProposeError::TooManyRequests));
+        assert!(admission.admit(1, Reserve::UPKEEP).is_ok());
         drop(permits.pop());
-        assert!(admission.admit(1, false).is_ok());
+        assert!(admission.admit(1, Reserve::NONE).is_ok());
         drop(permits);
         assert_eq!((admission.commands(), admission.bytes()), (0, 0));
     }
 
     #[test]
-    fn the_reserve_above_the_limit_is_bounded() {
+    fn each_reserve_is_bounded_and_leaves_space_for_the_next() {
         let admission = Admission::default();
         admission.set_limits(10, 1000);
-        let attempts = (0..5000).map(|_| admission.admit(1, admission.has_reserve()));
-        let _permits: Vec<Permit> = attempts.flatten().collect();
-        assert_eq!(admission.commands(), 10 + RESERVE_COMMANDS);
+        let mut permits = Vec::new();
+        for (reserve, admitted) in
+            [(Reserve::REVOCATIONS, 522), (Reserve::UPKEEP, 1034), (Reserve::EXPIRY, 6034)]
+        {
+            permits.extend((0..5000).flat_map(|_| admission.admit(5, reserve)));
+            assert_eq!(admission.commands(), admitted);
+        }
     }
 
     #[test]
@@ -141,18 +153,18 @@ mod tests {
         let admission = Admission::default();
         let large = limits::COMMAND_BYTES_MAX;
         let mut permits = Vec::new();
-        while let Ok(permit) = admission.admit(large, false) {
+        while let Ok(permit) = admission.admit(large, Reserve::NONE) {
             permits.push(permit);
         }
         assert_eq!(permits.len(), limits::PENDING_BYTES_MAX / large);
-        assert_eq!(admission.admit(large + 1, false).err(), Some(ProposeError::TooLarge));
+        assert_eq!(admission.admit(large + 1, Reserve::NONE).err(), Some(ProposeError::TooLarge));
     }
 
     #[test]
     fn merged_permits_are_released_exactly_once() {
         let admission = Admission::default();
-        let mut one = admission.admit(3, false).expect("below the limit");
-        one.join(admission.admit(4, false).expect("below the limit"));
+        let mut one = admission.admit(3, Reserve::NONE).expect("below the limit");
+        one.join(admission.admit(4, Reserve::NONE).expect("below the limit"));
         assert_eq!((admission.commands(), admission.bytes()), (2, 7));
         drop(one);
         assert_eq!((admission.commands(), admission.bytes()), (0, 0));

@@ -25,7 +25,7 @@ use raft_proto::log::{Batch, Command, command};
 use store::Reader;
 use tokio::sync::Notify;
 
-use super::admission::{Admission, Permit};
+use super::admission::{Admission, Permit, Reserve};
 use crate::Raft;
 use crate::apply::waiters::Waiters;
 use crate::config::MemberConfig;
@@ -113,8 +113,7 @@ impl Batcher {
         }
         let urgent = matches!(command.request, Some(command::Request::LeaseRevoke(_)));
         let bytes = command.encoded_len();
-        let uses_reserve = is_upkeep(&command) && self.shared.admission.has_reserve();
-        let permit = self.shared.admission.admit(bytes, urgent || uses_reserve)?;
+        let permit = self.shared.admission.admit(bytes, reserve_for(&command))?;
         let queued = QueuedCommand { command, term, bytes, permit };
         let mut queue = self.shared.queue.lock();
         if urgent {
@@ -250,17 +249,22 @@ impl Queue {
     }
 }
 
-/// Returns whether a command reports or repairs damage. The leader retries these few commands at
-/// fixed intervals, so it could find the queue full every time.
-fn is_upkeep(command: &Command) -> bool {
+/// Returns by how much a command may exceed the limits. The leader retries the few commands that
+/// report or repair damage at fixed intervals, so it could find the queue full every time.
+fn reserve_for(command: &Command) -> Reserve {
+    let is_fenced = command.header.as_ref().is_some_and(|header| header.fence_term != 0);
     match &command.request {
-        Some(command::Request::Repair(_) | command::Request::StateMachineVersion(_)) => true,
+        Some(command::Request::LeaseRevoke(_)) if is_fenced => Reserve::EXPIRY,
+        Some(command::Request::LeaseRevoke(_)) => Reserve::REVOCATIONS,
+        Some(command::Request::Repair(_) | command::Request::StateMachineVersion(_)) => {
+            Reserve::UPKEEP
+        }
         Some(command::Request::Alarm(request)) => match request.action() {
-            AlarmAction::Activate => request.alarm() == AlarmType::Corrupt,
-            AlarmAction::Deactivate => true,
-            AlarmAction::Get => false,
+            AlarmAction::Activate if request.alarm() == AlarmType::Corrupt => Reserve::UPKEEP,
+            AlarmAction::Deactivate => Reserve::UPKEEP,
+            AlarmAction::Activate | AlarmAction::Get => Reserve::NONE,
         },
-        _ => false,
+        _ => Reserve::NONE,
     }
 }
 

@@ -205,3 +205,19 @@ async fn full_queue_admits_the_commands_that_report_and_repair_damage() {
     }
     assert_eq!(cluster.put(0, "key", "value").await, Err(ProposeError::TooManyRequests));
 }
+
+#[tokio::test(start_paused = true)]
+async fn full_queue_admits_only_a_bounded_number_of_revocations_by_clients() {
+    let cluster = TestCluster::settled(1).await;
+    let consensus = cluster.consensus(0);
+    consensus.set_pending_limits(0, 0);
+    let revoke = |id| {
+        let request = Request::LeaseRevoke(proto::etcdserverpb::LeaseRevokeRequest { id });
+        tokio::task::unconstrained(
+            consensus.propose(Command { header: None, request: Some(request) }),
+        )
+    };
+    let outcomes = futures::future::join_all((1..=600).map(revoke)).await;
+    let rejected = outcomes.iter().filter(|it| matches!(it, Err(ProposeError::TooManyRequests)));
+    assert_eq!(rejected.count(), 600 - 512);
+}
