@@ -30,7 +30,7 @@ use crate::cluster::{ROOT, SimCluster, SimProcess, WORKER};
 use crate::features::Feature;
 use crate::plan::SimPlan;
 use crate::requests::LIMITED;
-pub(crate) use leases::check_renewals_are_answered;
+pub(crate) use leases::{check_renewals_are_answered, renew_once};
 pub use rpc::rpc_name;
 use rpc::{CallFailure, Retry, RpcClient};
 use writer::KeyClient;

@@ -47,6 +47,8 @@ pub enum Feature {
     Crashes,
     /// Links are cut, and lose and duplicate messages.
     Partitions,
+    /// Many responses to some kinds of calls between members are lost.
+    LostResponses,
     /// A lane is held in one direction, and releases one message at a time.
     HeldLanes,
     /// Leaders hand over their leadership.
@@ -65,6 +67,8 @@ pub enum Feature {
     Steps,
     /// Batches, windows and queues are small.
     SmallLimits,
+    /// Clients compact the history.
+    Compactions,
     /// Clients cancel calls at random.
     Cancellations,
     /// Clients send many requests at once.
@@ -113,7 +117,7 @@ impl Feature {
             Self::Growth | Self::Wipes | Self::Starvation => 400,
             Self::Repairs => 600,
             Self::Crashes | Self::Partitions | Self::Transfers => 800,
-            Self::Shuffling | Self::Steps => 750,
+            Self::Shuffling | Self::Steps | Self::Compactions => 750,
             _ => 500,
         }
     }

@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::clients::SimLoad;
+use crate::clients::{SimLoad, renew_once};
 use crate::clock;
 use crate::cluster::{SimCluster, SimProcess};
 use crate::features::Feature;
@@ -112,6 +112,10 @@ impl Holder {
             if self.dice.chance(200) {
                 self.give_up(held).await;
             }
+            if self.goes_on() && self.dice.chance(150) {
+                clock::pass(held.ttl * *self.dice.pick(&[0, 9, 11]) / 10).await;
+                self.check_remaining_ttl(held).await;
+            }
         }
     }
 
@@ -195,6 +199,9 @@ impl Holder {
             let part = *self.dice.pick(&[10, 30, 50, 90, 99, 110]);
             let wait = held.ttl * part / 100;
             clock::pass(wait).await;
+            if self.dice.chance(300) {
+                self.renew_elsewhere(held);
+            }
             let sent = Instant::now();
             let mut leadership = process.consensus().leadership_changes();
             let reaches_leader =
@@ -230,6 +237,26 @@ impl Holder {
             }
         }
         After::LetGo
+    }
+
+    /// Sends a second renewal through any member, as a client does that has reconnected.
+    fn renew_elsewhere(&mut self, held: HeldLease) {
+        let Some(process) = self.cluster.process(self.dice.below(self.cluster.size())) else {
+            return;
+        };
+        let world = Arc::clone(&self.cluster.world);
+        let delay = self.dice.millis(0, 10);
+        tokio::spawn(async move {
+            clock::pass(delay).await;
+            let sent = Instant::now();
+            let renewal = process.await_response(held.ttl, renew_once(&process, held.id)).await;
+            let renewal = renewal.filter(|_| !process.observer.is_disregarded());
+            if let Some(Ok(LeaseKeepAliveResponse { ttl: ttl @ 1.., .. })) = renewal {
+                let ttl = Duration::from_secs(ttl.unsigned_abs());
+                let noted = world.leases.lock().renewed(held.id, sent, ttl);
+                world.check_response("Lease/LeaseKeepAlive", noted);
+            }
+        });
     }
 
     /// Checks that the responses match the requests for `ids`, and returns the last response.

@@ -3,19 +3,22 @@
 //! Invariants checked: a lease never ends before the time that its grant or last acknowledged
 //! renewal promised, unless a client revoked it. No response reports an ended lease as renewed, or
 //! a live lease as gone. The keys of a lease are all deleted in one revision, which changes nothing
-//! else.
+//! else. A leader that took over now would keep every promise, because no checkpoint is too short.
 //!
 //! Must not know: members, links, or who holds a lease.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail, ensure};
 use bytes::Bytes;
 use prost::Message as _;
 use proto::mvccpb::KeyValue;
-use store::{EventKind, LeaseId, RevisionEvents};
+use store::{EventKind, LeaseId, LeaseInfo, RevisionEvents};
 use tokio::time::Instant;
+
+/// The least time that a new leader adds to every lease.
+const EXTENSION_MIN: Duration = Duration::from_secs(1);
 
 /// The record of all leases in a run, used to check the lease invariants.
 #[derive(Default)]
@@ -44,14 +47,34 @@ struct LeaseNote {
     revoke_requested: bool,
     /// The revisions that removed keys from the lease, and whether each changed nothing else.
     freed: BTreeMap<i64, bool>,
+    /// The remaining time in the newest state, if that has a checkpoint.
+    checkpoint: Option<Duration>,
+}
+
+impl LeaseNote {
+    fn check_checkpoint(&self, id: i64) -> Result<()> {
+        let Some(remaining) = self.checkpoint.filter(|_| self.ended.is_none()) else {
+            return Ok(());
+        };
+        let early = self.promised.duration_since(Instant::now() + remaining + EXTENSION_MIN);
+        ensure!(early.is_zero(), "a new leader would end lease {id} {early:?} early");
+        Ok(())
+    }
 }
 
 impl LeaseBook {
     /// Records a grant request for a new, unique lease ID.
     pub(crate) fn record_grant_request(&mut self, id: i64, ttl: Duration) {
-        let promised = Instant::now() + ttl;
-        let (seen, ended, revoke_requested, freed) = (false, None, false, BTreeMap::new());
-        self.leases.insert(id, LeaseNote { ttl, promised, seen, ended, revoke_requested, freed });
+        let note = LeaseNote {
+            ttl,
+            promised: Instant::now() + ttl,
+            seen: false,
+            ended: None,
+            revoke_requested: false,
+            freed: BTreeMap::new(),
+            checkpoint: None,
+        };
+        self.leases.insert(id, note);
     }
 
     /// Records that a client requested to revoke a lease.
@@ -79,6 +102,20 @@ impl LeaseBook {
             }
         }
         noted.promised = noted.promised.max(promised);
+        noted.check_checkpoint(id)
+    }
+
+    /// Records and checks the checkpoints in a member's state, unless a newer state is known.
+    pub(crate) fn record_checkpoints(&mut self, index: u64, leases: &[LeaseInfo]) -> Result<()> {
+        if index < self.index || self.has_source {
+            return Ok(());
+        }
+        for LeaseInfo { id: LeaseId(id), remaining_ttl_s, .. } in leases {
+            let Some(noted) = self.leases.get_mut(id) else { continue };
+            let remaining = Duration::from_secs(remaining_ttl_s.unsigned_abs());
+            noted.checkpoint = Some(remaining).filter(|it| !it.is_zero());
+            noted.check_checkpoint(*id)?;
+        }
         Ok(())
     }
 
@@ -191,8 +228,8 @@ impl LeaseBook {
 }
 
 /// Returns the set of the IDs of `leases`.
-pub(crate) fn ids(leases: Vec<store::LeaseInfo>) -> BTreeSet<i64> {
-    leases.into_iter().map(|store::LeaseInfo { id: LeaseId(id), .. }| id).collect()
+pub(crate) fn ids(leases: &[LeaseInfo]) -> BTreeSet<i64> {
+    leases.iter().map(|lease| lease.id.0).collect()
 }
 
 fn lease_of(kv: &Bytes) -> Result<i64> {
@@ -250,6 +287,19 @@ mod tests {
         book.reported_gone(7).expect("no violation");
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(book.renewed(7, Instant::now(), TTL).is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewal_is_acknowledged_only_after_its_checkpoint_is_cleared() {
+        let lease =
+            |remaining_ttl_s| [LeaseInfo { id: LeaseId(7), granted_ttl_s: 5, remaining_ttl_s }];
+        let mut book = granted(7);
+        tokio::time::advance(Duration::from_secs(3)).await;
+        book.record_checkpoints(2, &lease(2)).expect("no violation");
+        assert!(book.renewed(7, Instant::now(), TTL).is_err());
+        book.record_checkpoints(3, &lease(0)).expect("no violation");
+        book.renewed(7, Instant::now(), TTL).expect("no violation");
+        assert!(book.record_checkpoints(4, &lease(2)).is_err(), "the checkpoint came late");
     }
 
     #[tokio::test(start_paused = true)]

@@ -31,6 +31,7 @@ use tokio::time::Instant;
 use self::wire::Link;
 use crate::canary::Canary;
 use crate::clock;
+use crate::features::Feature;
 use crate::observer::Observer;
 use crate::random::Dice;
 use crate::trace::fnv;
@@ -86,6 +87,8 @@ struct NetworkState {
     cut: Vec<(usize, usize)>,
     /// The (caller, callee) pairs whose calls are blocked. Calls in the other direction still work.
     blocked: Vec<(usize, usize)>,
+    /// The number of times that the streams of each member were reset.
+    resets: Vec<u64>,
     weather: LinkConditions,
     /// The base latency between two members, to which the link conditions add a random delay.
     distances: BTreeMap<(usize, usize), Duration>,
@@ -126,6 +129,7 @@ impl Network {
             last_terms: BTreeMap::new(),
             cut: Vec::new(),
             blocked: Vec::new(),
+            resets: vec![0; size],
             weather: LinkConditions::CALM,
             distances: BTreeMap::new(),
             dice: world.dice("network"),
@@ -207,6 +211,11 @@ impl Network {
         self.change(|state| count_fault(&mut state.blocked, (from, to), is_blocked));
     }
 
+    /// Breaks each stream to or from a member at its next message.
+    pub(crate) fn reset_streams(&self, member: usize) {
+        self.change(|state| state.resets[member] += 1);
+    }
+
     /// Restores every link.
     pub(crate) fn restore_all_links(&self) {
         self.shared.world.note(format_args!("all links restored"));
@@ -262,6 +271,21 @@ impl SharedNetwork {
             is_reset: dice.chance(reset),
             timeout: dice.millis(300, 3000),
         }
+    }
+
+    /// Decides whether a response is lost because the seed has singled out its kind of call. The
+    /// weather hardly ever loses the response to a rare call, such as a change of members.
+    fn loses_response_of(&self, call: &str) -> bool {
+        let world = &self.world;
+        world.has(Feature::LostResponses)
+            && world.is_disturbed.load(Ordering::Relaxed)
+            && world.dice(&format!("responses of {call}")).chance(400)
+            && self.state.lock().dice.chance(300)
+    }
+
+    /// Returns how often the streams of a member were reset.
+    fn resets_of(&self, member: usize) -> u64 {
+        self.state.lock().resets[member]
     }
 
     pub(crate) fn is_cut(&self, from: usize, to: usize) -> bool {
@@ -516,7 +540,8 @@ impl Link {
         let Some(response) = response else {
             return Err(PeerError::NoResponse(format!("m{to} died")));
         };
-        if self.observer.is_dead() || back.is_lost || self.shared.is_cut(to, from) {
+        let is_lost = back.is_lost || self.shared.loses_response_of(name);
+        if self.observer.is_dead() || is_lost || self.shared.is_cut(to, from) {
             self.shared.world.note(format_args!("n{number} m{to}>m{from} {name} response lost"));
             clock::pass(back.timeout).await;
             return Err(PeerError::NoResponse("the response was lost".to_owned()));

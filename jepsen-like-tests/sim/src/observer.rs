@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use raft::Publisher;
 use raft_proto::peer::VoteResponse;
 use server::Member;
+use store::engine::Engine;
 use store::{AppliedBatch, Reader, Revision, RevisionEvents};
 use tokio::sync::watch as channel;
 use tonic::{Code, Status};
@@ -29,6 +30,7 @@ use tonic::{Code, Status};
 use crate::canary::Canary;
 use crate::durability::Disks;
 use crate::lease_book;
+use crate::power_cuts;
 use crate::prohibitions::Prohibitions;
 use crate::random::Dice;
 use crate::schedule::Schedule;
@@ -224,6 +226,15 @@ impl Observer {
         }
     }
 
+    /// Tries a restart from a copy of the engine, with a probability of `per_mille` in 1000.
+    pub(crate) fn sample_restart(&self, engine: &dyn Engine, per_mille: u32) {
+        let Some(reader) = self.reader.get().filter(|_| !self.is_disregarded()) else { return };
+        if self.dice.lock().chance(per_mille) {
+            let source = format!("a power cut would ruin the state of {}", self.process);
+            self.world.check(source, power_cuts::check_state(engine, reader));
+        }
+    }
+
     /// Returns the number of voters in the membership that this member knows.
     pub(crate) fn voters(&self) -> usize {
         let member = self.member.get().and_then(Weak::upgrade);
@@ -233,8 +244,10 @@ impl Observer {
 
     fn check_leases(&self) {
         let Some(reader) = self.reader.get() else { return };
-        let living = lease_book::ids(reader.leases());
-        let noted = self.world.leases.lock().state(reader.applied().index, &living);
+        let (index, leases) = (reader.applied_index(), reader.leases());
+        let mut book = self.world.leases.lock();
+        let noted = book.state(index, &lease_book::ids(&leases));
+        let noted = noted.and_then(|()| book.record_checkpoints(index, &leases));
         self.world.check(self.process, noted);
     }
 

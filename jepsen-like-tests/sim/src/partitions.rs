@@ -129,6 +129,8 @@ pub(crate) async fn check_majority_recovers(
             cluster.switch_off(member, &mut dice).await;
         } else {
             dice.pick(&Partition::ALL[..4]).install(cluster, member, member);
+            // With a stream from before its firewall, a leader could keep a majority of its own.
+            cluster.network.reset_streams(member);
         }
     }
     heal_others.await;

@@ -1,14 +1,20 @@
-//! Tries power cuts on copies of a running process's log, between the steps of the log and between
-//! its changes to the directory. A run has few real crashes, and they rarely hit these moments.
+//! Tries power cuts on copies of a running process's files: between the steps of the log, between
+//! its changes to the directory, and between the writes of the state. A run has few real crashes,
+//! and they rarely hit these moments.
 //!
 //! Invariants checked: whichever unsynced sectors survive, the log can be recovered, has no gap
-//! after its purged position, and holds the entry that it records as committed.
+//! after its purged position, and holds the entry that it records as committed. After any write,
+//! the state opens with the contents that the process serves.
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
+use proto::etcdserverpb::RangeRequest;
 use raft::log::MemoryLogFiles;
+use store::engine::{Direction, Engine, Memory, Space, WriteBatch};
+use store::{Reader, Revision, Store, StoreOptions};
 
 use crate::durability::{Disks, read_entry_terms};
 use crate::random::Dice;
@@ -70,4 +76,39 @@ fn check_log(files: &MemoryLogFiles, applied_at_start: u64) -> Result<()> {
         ensure!(is_held, "it lacks the entry that it records as committed: {report:?}");
     }
     Ok(())
+}
+
+/// Opens a copy of the engine as it is now, and compares it with the state that is in use.
+pub(crate) fn check_state(engine: &dyn Engine, live: &Reader) -> Result<()> {
+    let mut rows = WriteBatch::new();
+    for space in Space::ALL {
+        engine.scan(space, &[], None, Direction::Ascending, &mut |name, value| {
+            rows.put(space, name.to_vec(), value.to_vec());
+            ControlFlow::Continue(())
+        })?;
+    }
+    let copy = Memory::new();
+    copy.write(rows)?;
+    let opened = Store::open(Arc::new(copy), StoreOptions::default())?.reader();
+    // The engine of a snapshot is written before it is in use.
+    if opened.applied() == live.applied() {
+        let (opened, live) = (describe_state(&opened)?, describe_state(live)?);
+        let difference = opened.iter().zip(&live).find(|(opened, live)| opened != live);
+        ensure!(difference.is_none(), "it opens with the first instead of {difference:?}");
+    }
+    Ok(())
+}
+
+fn describe_state(reader: &Reader) -> Result<[String; 6]> {
+    let (key, range_end) = (vec![0].into(), vec![0].into());
+    let all =
+        reader.range(&RangeRequest { key, range_end, keys_only: true, ..Default::default() })?;
+    Ok([
+        format!("{:?}", Vec::from_iter(all.kvs.iter().map(|kv| kv.decode().ok()))),
+        format!("{:?}", reader.hash_kv(Revision(0))?),
+        format!("{:?}", reader.digest_at_applied()),
+        format!("{:?}", reader.leases()),
+        format!("{:?}", reader.alarms()),
+        format!("{:?}", (reader.auth_enabled(), reader.auth_revision())),
+    ])
 }

@@ -131,6 +131,11 @@ impl Engine for ObservedEngine {
     fn write(&self, batch: WriteBatch) -> Result<(), StorageError> {
         if let Some(observer) = self.observer.upgrade() {
             observer.check_state();
+            // The writes that remove rows are rare, and leave a compaction half done.
+            let removes_rows = batch.operations().iter().any(|operation| {
+                matches!(operation, Operation::Delete { space: Space::KeyValues, .. })
+            });
+            observer.sample_restart(&*self.engine, if removes_rows { 50 } else { 2 });
         }
         let EngineFaults { flushes, loss, .. } = &*self.faults;
         if flushes.dice.lock().chance(flushes.per_mille) {

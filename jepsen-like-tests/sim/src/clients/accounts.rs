@@ -2,7 +2,7 @@
 //!
 //! A change with an unknown outcome ends the use of that guest, so the model is always exact.
 //! Invariants checked: every response of the Auth service matches the model. While authentication
-//! is enabled, the guest reads its key exactly if it has the permission. Its watch delivers no
+//! is enabled, the guest reads its key exactly if it has the permission. Its watches deliver no
 //! event that follows the loss of the permission.
 //!
 //! Must not know: which faults are active.
@@ -12,20 +12,25 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
+use futures::future::join_all;
 use prost::Message;
 use proto::authpb::{Permission, UserAddOptions};
 use proto::etcdserverpb::watch_request::RequestUnion;
 use proto::etcdserverpb::{self as pb, request_op};
 use proto::status::EtcdError;
+use tokio::time::timeout;
 use tonic::Streaming;
 
 use super::SimLoad;
+use super::kv_model::revision_of;
 use super::rpc::{CallFailure, Retry, RpcClient, RpcReply, expect_equal, once};
 use crate::cluster::SimCluster;
 use crate::rare::RareState;
 use crate::requests;
 
-const WATCH_TIMEOUT: Duration = Duration::from_millis(300);
+const OPENING_TIMEOUT: Duration = Duration::from_millis(600);
+/// The time for which a watch is read, which exceeds most faults.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(load: Arc<SimLoad>, mut rpc: RpcClient) {
     let mut turn = rpc.dice.below(LOSSES.len());
@@ -117,35 +122,29 @@ impl Guest {
     /// Gives the guest access and takes it away. Returns `None` if a change has failed.
     async fn gain_and_lose(&mut self, loss: GuestChange) -> Option<()> {
         self.gain().await?;
-        // The member of the watch makes the changes, so it has applied each before the next.
+        // A member that is cut off during this pause may learn of the changes from a snapshot.
+        let watches = self.open_watches().await;
+        let longest_ms = *self.rpc.dice.pick(&[0, 2_000]);
+        self.rpc.pause(longest_ms).await;
+        // One member makes both changes, so it has applied the loss before the write.
         let process = self.rpc.pin().await;
-        let watch = self.open_watch().await;
         self.change(loss).await?;
         let lost_at = process.reader().auth();
         let put = request_op::Request::RequestPut(requests::put(&self.name, "secret", 0));
-        let is_written = self.rpc.execute(&put, Retry::Never).await.result.is_ok();
+        let written = self.rpc.execute(&put, Retry::Never).await.result;
         self.rpc.pinned = None;
         let is_still_lost =
             lost_at.enabled() && process.reader().auth_revision() == lost_at.revision();
-        if let Some(mut watch) = watch.filter(|_| is_written && is_still_lost) {
-            if self.rpc.dice.chance(600) {
-                self.rpc.pause(1_500).await;
-                self.gain().await?;
+        if let Some(written) = written.ok().filter(|_| is_still_lost) {
+            for watch in watches {
+                tokio::spawn(check_watch_ends_before(
+                    self.rpc.fork(),
+                    watch,
+                    revision_of(&written),
+                ));
             }
-            let secret =
-                self.rpc.world().ledger.lock().versions(self.name.as_bytes()).last().cloned();
-            while let Some(next) =
-                self.rpc.receive::<pb::WatchResponse>(&mut watch, WATCH_TIMEOUT).await
-            {
-                if next.canceled {
-                    self.rpc.world().reach(RareState::WatchLostPermission);
-                    break;
-                }
-                if next.events.iter().any(|event| event.kv == secret) {
-                    self.rpc.world().report(format_args!(
-                        "a watch got {secret:?} after it lost its permission"
-                    ));
-                }
+            if self.rpc.dice.chance(600) {
+                self.gain().await?;
             }
         }
         let other = *self.rpc.dice.pick(&[GuestChange::ChangePassword, loss]);
@@ -283,13 +282,41 @@ impl Guest {
         }
     }
 
-    async fn open_watch(&mut self) -> Option<RpcReply<Streaming<Bytes>>> {
-        let mut guest = self.connect_as_guest();
+    /// Opens a watch of the guest on each member that responds in time.
+    async fn open_watches(&mut self) -> Vec<RpcReply<Streaming<Bytes>>> {
+        let cluster = Arc::clone(&self.rpc.cluster);
         let create = pb::WatchCreateRequest { key: self.name.clone().into(), ..Default::default() };
-        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let mut watch = guest.open("Watch/Watch", once(&request)).await;
-        let created: pb::WatchResponse = guest.receive(&mut watch, WATCH_TIMEOUT).await?;
-        (!created.canceled).then_some(watch)
+        let request =
+            &pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        let openings = (0..cluster.size()).filter_map(|it| cluster.process(it)).map(|process| {
+            let mut guest = self.connect_as_guest();
+            guest.pinned = Some(process);
+            timeout(OPENING_TIMEOUT, async move {
+                let mut watch = guest.open("Watch/Watch", once(request)).await;
+                let created: pb::WatchResponse = guest.receive(&mut watch, OPENING_TIMEOUT).await?;
+                (!created.canceled).then_some(watch)
+            })
+        });
+        join_all(Vec::from_iter(openings)).await.into_iter().flatten().flatten().collect()
+    }
+}
+
+/// Reads a watch, at once or later, and checks that it ends before the write at `revision`.
+async fn check_watch_ends_before(
+    mut rpc: RpcClient,
+    mut watch: RpcReply<Streaming<Bytes>>,
+    revision: i64,
+) {
+    let longest_ms = *rpc.dice.pick(&[0, 1_500]);
+    rpc.pause(longest_ms).await;
+    while let Some(next) = rpc.receive::<pb::WatchResponse>(&mut watch, WATCH_TIMEOUT).await {
+        if next.canceled {
+            return rpc.world().reach(RareState::WatchLostPermission);
+        }
+        let mut written = next.events.iter().flat_map(|event| &event.kv);
+        if let Some(secret) = written.find(|kv| kv.mod_revision >= revision) {
+            rpc.world().report(format_args!("a watch got {secret:?} after it lost its permission"));
+        }
     }
 }
 

@@ -137,7 +137,7 @@ impl Inspector {
         if self.reader().applied_index() == index {
             self.rpc.check(&reply, |response| {
                 let listed = response.leases.iter().map(|lease| lease.id).collect();
-                expect_equal(listed, lease_book::ids(self.reader().leases()))
+                expect_equal(listed, lease_book::ids(&self.reader().leases()))
             });
         }
     }

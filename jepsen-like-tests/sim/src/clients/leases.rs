@@ -73,9 +73,16 @@ pub(crate) async fn check_renewals_are_answered(cluster: &SimCluster) {
 }
 
 async fn renew(process: &SimProcess, id: i64) -> Result<()> {
+    let response = renew_once(process, id).await?;
+    expect_equal((response.id, response.ttl), (id, LONG_TTL_S))
+}
+
+/// Renews a lease on a stream of its own.
+pub(crate) async fn renew_once(
+    process: &SimProcess,
+    id: i64,
+) -> Result<pb::LeaseKeepAliveResponse> {
     let request = rpc::once(&pb::LeaseKeepAliveRequest { id });
     let mut responses = rpc::send(process, WORKER, "Lease/LeaseKeepAlive", request, false).await?;
-    let response = responses.message().await?.context("the stream ended")?;
-    let response: pb::LeaseKeepAliveResponse = rpc::decode(response);
-    expect_equal((response.id, response.ttl), (id, LONG_TTL_S))
+    Ok(rpc::decode(responses.message().await?.context("the stream ended")?))
 }

@@ -31,6 +31,9 @@ const KEY_LOST: [&str; 2] = ["mutex: session is expired", "election: not leader"
 
 /// Acquires and releases the lock, again and again.
 pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
+    // In some runs, the waiters stay behind one holder throughout a fault.
+    let hold_max_ms = *rpc.world().dice("lock holders").pick(&[400, 400, 8_000]);
+    rpc.is_patient = rpc.dice.chance(500);
     while load.goes_on().await {
         rpc.pause(300).await;
         let Some(lease) = rpc.grant().await else { continue };
@@ -41,6 +44,7 @@ pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
             gives_up: rpc.dice.chance(150),
             rpc: rpc.fork(),
         };
+        session.rpc.is_patient = rpc.is_patient;
         if session.gives_up {
             let revocation = async {
                 rpc.pause(300).await;
@@ -48,7 +52,7 @@ pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
             };
             tokio::join!(session.acquire(), revocation);
         } else {
-            session.hold().await;
+            session.hold(hold_max_ms).await;
         }
         while !rpc.revoke(lease).await && load.goes_on().await {
             rpc.pause(300).await;
@@ -68,9 +72,9 @@ struct LockSession {
 }
 
 impl LockSession {
-    async fn hold(&mut self) {
+    async fn hold(&mut self, longest_ms: u64) {
         let acquired = self.acquire().await;
-        self.rpc.pause(400).await;
+        self.rpc.pause(if acquired.is_some() { longest_ms } else { 400 }).await;
         let leader = acquired.map(|rev| LeaderKey {
             name: NAME.into(),
             key: self.key.clone(),

@@ -65,7 +65,7 @@ impl KeyClient {
                 75..87 => self.delete(key).await,
                 87..92 => self.write_many().await,
                 92..96 => self.use_lease().await,
-                96..100 => self.rpc.compact().await,
+                96..100 if world.has(Feature::Compactions) => self.rpc.compact().await,
                 100..122 if world.has(Feature::Ranges) => self.use_ranges().await,
                 122..124 if world.has(Feature::Bursts) => self.burst().await,
                 124..130 if world.has(Feature::LogValues) => self.write_log_bytes().await,

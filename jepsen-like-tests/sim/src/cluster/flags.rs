@@ -10,6 +10,7 @@ use super::source;
 use crate::features::Feature;
 use crate::network::{member_at, peer_url};
 use crate::plan::SimPlan;
+use crate::random::Dice;
 use crate::world::SimWorld;
 
 /// Returns the initial cluster token, which gives a cluster and its source different IDs.
@@ -37,8 +38,12 @@ pub(super) fn config(
     let is_strict = plan.strict_changes || (is_mixed && dice.chance(500));
     let repairs = world.has(Feature::Repairs) && !(is_mixed && dice.chance(200));
     let dead_after_s = if plan.spare().is_some() { dice.between(1, 3) } else { 0 };
-    let is_small = is_mixed && world.has(Feature::SmallLimits);
-    let pending_writes = if is_small { *dice.pick(&[1, 8, 32, 65_536]) } else { 65_536 };
+    let mut pending_dice =
+        if is_mixed { Dice::new(dice.seed(), "") } else { world.dice("pending") };
+    let pending_writes = match world.has(Feature::SmallLimits) {
+        true => *pending_dice.pick(&[1, 4, 8, 32, 65_536, 65_536]),
+        false => 65_536,
+    };
     let line = format!(
         "--name m{member} --initial-advertise-peer-urls {own} --initial-cluster {initial} \
          --initial-cluster-state {state} --initial-cluster-token {token} \

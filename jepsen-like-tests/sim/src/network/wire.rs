@@ -98,6 +98,8 @@ struct StreamDirection {
     from: usize,
     to: usize,
     carries_requests: bool,
+    /// The number of resets at both ends when the stream began.
+    resets: u64,
 }
 
 impl StreamDirection {
@@ -131,7 +133,8 @@ impl StreamDirection {
             let InTransit { item, sent, arrives, breaks } = receiver.recv().await?;
             clock::until(arrives).await;
             self.shared.pass_gate(self.from, self.to, self.lane).await;
-            if breaks || !self.wait_until_restored().await {
+            let resets = self.shared.resets_of(self.from) + self.shared.resets_of(self.to);
+            if breaks || resets != self.resets || !self.wait_until_restored().await {
                 self.connection.sever();
                 return None;
             }
@@ -203,6 +206,7 @@ impl Link {
             from,
             to,
             carries_requests: true,
+            resets: self.shared.resets_of(from) + self.shared.resets_of(to),
         };
         let back =
             StreamDirection { from: to, to: from, carries_requests: false, ..direction.clone() };

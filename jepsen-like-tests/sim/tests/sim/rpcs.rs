@@ -36,7 +36,8 @@ const CHECKED_ELSEWHERE: [CheckedElsewhere; 3] = [
 ];
 
 /// The features that add clients. A spare adds a promotion, and distances make a run cheaper.
-const CLIENTS: [Feature; 11] = [
+const CLIENTS: [Feature; 12] = [
+    Feature::Compactions,
     Feature::Ranges,
     Feature::Locks,
     Feature::WatchStreams,

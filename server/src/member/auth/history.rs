@@ -106,3 +106,26 @@ impl AuthCursor {
         self.has_gap
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use store::engine::Memory;
+    use store::{Store, StoreOptions};
+
+    use super::*;
+
+    #[test]
+    fn cursor_remembers_a_gap_although_later_changes_follow_before_it_advances() {
+        let reader =
+            Store::open(Arc::new(Memory::new()), StoreOptions::default()).unwrap().reader();
+        let history = AuthHistory::new(reader.clone());
+        let mut cursor = history.cursor();
+        history.append(reader.auth(), false);
+        cursor.advance(|_| {});
+        assert!(!cursor.has_gap());
+        history.append(reader.auth(), true);
+        history.append(reader.auth(), false);
+        cursor.advance(|_| {});
+        assert!(cursor.has_gap());
+    }
+}
