@@ -194,7 +194,7 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("controllers with faults", 30, "controllers --faults --random 40 --timeout 150"),
     kubernetes("histories", 20, "histories --rounds 10")
         .needs("")
-        .sample("histories --seed 11 --seconds 30"),
+        .sample("histories --seed 12 --seconds 30"),
     // Kubernetes passes the same rounds, which shows that the rules demand nothing unfair.
     kubernetes("histories, Kubernetes", 10, "histories --rounds 3 --kubernetes"),
     Suite::new("planted bugs, histories", 35, Runner::Xtask, "planted histories"),

@@ -29,7 +29,7 @@ use anyhow::Result;
 use clap::Args;
 use rig::campaign::{Slice, SliceLimits};
 
-use self::draw::{Draw, DrawOverrides};
+use self::draw::{Draw, DrawOverrides, Feature};
 use self::finding::Finding;
 use self::round::Round;
 use crate::process::Programs;
@@ -39,19 +39,35 @@ use crate::sides::Api;
 const PRINTED_MAX: usize = 5;
 
 /// The counts that some round of a campaign must raise above zero.
-const REQUIRED: [&str; 12] = [
+const REQUIRED: [&str; 28] = [
+    "allocations of devices checked",
+    "bindings checked",
+    "bindings of volumes checked",
     "checked 404s",
     "checked deletions of garbage",
     "checked deletions with a parent",
     "checked lists",
+    "checked orphans",
     "checked watch events",
+    "controller crashes",
+    "deletions by rollouts checked",
+    "evictions checked",
+    "finished Jobs checked",
+    "lists of an older state",
     "parents created again",
+    "pod ranges checked",
+    "preemptions checked",
+    "responses lost",
     "responses of starting servers",
     "retries after Retry-After",
+    "runs of CronJobs checked",
+    "steps of rollouts checked",
     "streaming lists",
     "unknown outcomes with an effect",
     "unknown outcomes without an effect",
+    "watches expired",
     "won contests with an unknown outcome",
+    "writes applied late",
 ];
 
 /// The flags of the suite.
@@ -138,15 +154,32 @@ pub async fn run(programs: &Programs, flags: &HistoryFlags) -> Result<()> {
     rig::finish("Kubernetes histories", slice.passed, failed, &again)
 }
 
+/// Returns all features, with the shares that they have for this seed.
+///
+/// Outages leave the controllers little time to work, and their workloads take the processor from
+/// the API's clients. So the seeds take turns: the API alone, the controllers alone, and both.
+fn list_features(seed: u64) -> Vec<Feature> {
+    let tests_api = seed % 3 != 2;
+    let tests_controllers = seed % 3 != 1;
+    let groups = [
+        (faults::FEATURES, tests_api),
+        (traffic::FEATURES, tests_api),
+        (controllers::FEATURES, true),
+        (workloads::FEATURES, tests_controllers),
+    ];
+    let scale = |(features, is_drawn): (&'static [Feature], bool)| {
+        features.iter().map(move |it| Feature { percent: it.percent * u32::from(is_drawn), ..*it })
+    };
+    groups.into_iter().flat_map(scale).collect()
+}
+
 /// Plays and reports one round. If it passes, returns the names of the states that it reached.
 async fn run_round(
     programs: &Programs,
     flags: &HistoryFlags,
     seed: u64,
 ) -> Result<Option<Vec<&'static str>>> {
-    let features =
-        [faults::FEATURES, traffic::FEATURES, controllers::FEATURES, workloads::FEATURES];
-    let draw = Draw::new(seed, &features.concat(), &flags.overrides)?;
+    let draw = Draw::new(seed, &list_features(seed), &flags.overrides)?;
     println!("round {seed} has {}", draw.describe());
     let api = if flags.kubernetes { Api::Upstream } else { Api::Engram };
     let folder = tempfile::Builder::new().prefix(&format!("histories-{seed}-")).tempdir()?;

@@ -1,5 +1,6 @@
 //! Each deletion is justified at its revision: a client asked for it, the object's owners are gone
-//! or in foreground deletion, or its namespace or definition is terminating.
+//! or in foreground deletion, or its namespace or definition is terminating. An object loses an
+//! owner only if that owner orphans it, or leaves it to another owner.
 
 use serde_json::Value;
 
@@ -31,6 +32,7 @@ pub(super) fn check(store: &StoreHistory, api: &ApiHistory, counts: &Counts) -> 
             let finding = Finding::new(RULE, format!("no client removed the finalizer of {name}"));
             findings.push(Finding { binds_kubernetes: !has_server_error(api, change), ..finding });
         }
+        findings.extend(check_lost_owners(store, change, counts));
         if is_terminating(before) || after.is_some_and(|it| !is_terminating(it)) {
             continue;
         }
@@ -54,17 +56,48 @@ fn find_reason(store: &StoreHistory, change: &Change, object: &Value) -> Option<
     if parent_keys(&change.key).any(|key| store.get(&key, revision).is_some_and(is_terminating)) {
         return Some("checked deletions with a parent");
     }
-    let owners = elements(&object["metadata"]["ownerReferences"]);
-    let has_let_go = |reference: &Value| {
-        let key = owner_key(&change.key, reference);
-        let is_owner = |it: &Value| reference["uid"] == uid(it);
-        // Another finalizer can keep an owner after its foreground deletion has ended.
-        let earlier = store.changes_of(&key).filter(|it| it.revision <= revision);
-        let mut states = earlier.filter_map(|it| it.after.as_deref());
-        !store.get(&key, revision).is_some_and(is_owner)
-            || states.any(|it| is_owner(it) && has_finalizer(it, "foregroundDeletion"))
-    };
-    (!owners.is_empty() && owners.iter().all(has_let_go)).then_some("checked deletions of garbage")
+    let owners = list_owners(object);
+    let is_garbage = !owners.is_empty() && owners.iter().all(|it| has_let_go(store, change, it));
+    is_garbage.then_some("checked deletions of garbage")
+}
+
+fn check_lost_owners(store: &StoreHistory, change: &Change, counts: &Counts) -> Option<Finding> {
+    let kept = list_owners(change.after.as_deref()?);
+    let mut lost = list_owners(change.before.as_deref()?)
+        .iter()
+        .filter(|it| kept.iter().all(|other| other["uid"] != it["uid"]));
+    let reference = lost.find(|reference| {
+        if has_had_finalizer(store, change, reference, "orphan") {
+            counts.add("checked orphans", 1);
+            return false;
+        }
+        kept.is_empty() || !has_let_go(store, change, reference)
+    })?;
+    let Change { key, revision, .. } = change;
+    Some(Finding::new(
+        RULE,
+        format!("{key} at {revision} lost its owner {reference} for no reason"),
+    ))
+}
+
+fn list_owners(object: &Value) -> &[Value] {
+    elements(&object["metadata"]["ownerReferences"])
+}
+
+/// Returns whether an owner was gone or in foreground deletion before a change of its dependent.
+fn has_let_go(store: &StoreHistory, change: &Change, reference: &Value) -> bool {
+    let owner = store.get(&owner_key(&change.key, reference), change.revision - 1);
+    !owner.is_some_and(|it| reference["uid"] == uid(it))
+        || has_had_finalizer(store, change, reference, "foregroundDeletion")
+}
+
+/// Returns whether an owner has had a finalizer at any time before a change of its dependent.
+/// Another finalizer can keep the owner after it has lost this one.
+fn has_had_finalizer(store: &StoreHistory, change: &Change, reference: &Value, name: &str) -> bool {
+    let key = owner_key(&change.key, reference);
+    let earlier = store.changes_of(&key).filter(|it| it.revision < change.revision);
+    let mut states = earlier.filter_map(|it| it.after.as_deref());
+    states.any(|it| reference["uid"] == uid(it) && has_finalizer(it, name))
 }
 
 /// Returns the call that explains the deletion and is of the least use for later deletions.
@@ -145,6 +178,23 @@ mod tests {
         ] {
             let mut writes = Vec::from_iter(states.into_iter().map(|it| (WIDGET, it)));
             writes.extend([(A, dependent.clone()), (A, terminating("u", &["f"]))]);
+            assert_verdict(check, &writes, &ApiHistory::default(), expected);
+        }
+    }
+
+    #[test]
+    fn a_dependent_loses_its_only_owner_only_by_orphaning() {
+        let owner =
+            json!({"apiVersion": "a.histories.test/v1", "kind": "Widget", "name": "w", "uid": "w"});
+        let dependent = object("u", json!({"ownerReferences": [owner]}));
+        for (states, expected) in [
+            (vec![terminating("w", &["orphan"])], None),
+            (vec![], Some("lost its owner")),
+            (vec![plain("w")], Some("lost its owner")),
+            (vec![terminating("w", &["foregroundDeletion"])], Some("lost its owner")),
+        ] {
+            let mut writes = Vec::from_iter(states.into_iter().map(|it| (WIDGET, it)));
+            writes.extend([(A, dependent.clone()), (A, plain("u"))]);
             assert_verdict(check, &writes, &ApiHistory::default(), expected);
         }
     }
