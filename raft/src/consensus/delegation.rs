@@ -39,7 +39,7 @@ impl Consensus {
         if !has_wire_response(&command) {
             return Err(ProposeError::NoLeader);
         }
-        let _permit = core.admission.admit(command.encoded_len(), Reserve::NONE)?;
+        let _permit = core.admission.admit(command.encoded_len(), Reserve::None)?;
         let deadline = Instant::now() + core.config.timing.request_timeout();
         while Instant::now() < deadline && !core.is_stopped() {
             let seen = core.leadership();

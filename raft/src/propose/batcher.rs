@@ -254,17 +254,17 @@ impl Queue {
 fn reserve_for(command: &Command) -> Reserve {
     let is_fenced = command.header.as_ref().is_some_and(|header| header.fence_term != 0);
     match &command.request {
-        Some(command::Request::LeaseRevoke(_)) if is_fenced => Reserve::EXPIRY,
-        Some(command::Request::LeaseRevoke(_)) => Reserve::REVOCATIONS,
+        Some(command::Request::LeaseRevoke(_)) if is_fenced => Reserve::Expiry,
+        Some(command::Request::LeaseRevoke(_)) => Reserve::Revocation,
         Some(command::Request::Repair(_) | command::Request::StateMachineVersion(_)) => {
-            Reserve::UPKEEP
+            Reserve::Upkeep
         }
         Some(command::Request::Alarm(request)) => match request.action() {
-            AlarmAction::Activate if request.alarm() == AlarmType::Corrupt => Reserve::UPKEEP,
-            AlarmAction::Deactivate => Reserve::UPKEEP,
-            AlarmAction::Activate | AlarmAction::Get => Reserve::NONE,
+            AlarmAction::Activate if request.alarm() == AlarmType::Corrupt => Reserve::Upkeep,
+            AlarmAction::Deactivate => Reserve::Upkeep,
+            AlarmAction::Activate | AlarmAction::Get => Reserve::None,
         },
-        _ => Reserve::NONE,
+        _ => Reserve::None,
     }
 }
 
