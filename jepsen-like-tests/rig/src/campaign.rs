@@ -1,15 +1,19 @@
 //! Runs a series of seeds. A campaign is a long series that is run in slices, and keeps its
 //! progress in a file between them.
 //!
-//! Invariant: a seed is due for a repetition from its start until it passes, so a slice that hangs
-//! or is killed loses no seed. Must not know: what a seed runs.
+//! Invariants: a seed is due for a repetition from its start until it passes, so a slice that hangs
+//! or is killed loses no seed. A seed that has failed must pass on another build, because a race
+//! can pass by luck. Must not know: what a seed runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
+
+/// The number of slices without a failure with which a campaign ends.
+const CLEAN_SLICES: usize = 3;
 
 /// The seeds that one command runs.
 #[derive(Debug, Clone, Default)]
@@ -24,6 +28,8 @@ pub struct SliceLimits {
     pub until_found: bool,
     /// The file with the progress of the campaign, if the seeds belong to one.
     pub campaign: Option<PathBuf>,
+    /// The program that is tested, unless it is this one.
+    pub program: Option<PathBuf>,
 }
 
 /// The progress of one command's seeds.
@@ -31,9 +37,11 @@ pub struct SliceLimits {
 pub struct Slice {
     limits: SliceLimits,
     campaign: Campaign,
-    /// The unresolved seeds of earlier slices that this slice has not started yet.
+    /// The seeds of earlier slices that this slice has not started yet.
     to_repeat: BTreeSet<u64>,
     began: Instant,
+    /// The time at which the newer of the harness and the tested program was built.
+    build: u64,
     /// The number of seeds that have started.
     pub started: u64,
     /// The number of seeds that have passed.
@@ -51,13 +59,23 @@ impl Slice {
             let text = durable::read_if_present(path).with_context(context)?;
             campaign.read(&text.unwrap_or_default()).with_context(context)?;
         }
-        let to_repeat = campaign.unresolved.clone();
+        let mut build = 0;
+        if limits.campaign.is_some() {
+            for program in [std::env::current_exe()?].iter().chain(&limits.program) {
+                let built = std::fs::metadata(program).and_then(|it| it.modified());
+                let built = built.with_context(|| format!("cannot read {}", program.display()))?;
+                build = build.max(built.duration_since(UNIX_EPOCH)?.as_secs());
+            }
+        }
+        let fixed = campaign.failed.iter().filter(|(_, failed_on)| **failed_on != build);
+        let to_repeat = fixed.map(|(seed, _)| seed).chain(&campaign.unfinished).copied().collect();
+        campaign.slices.push([0; 3]);
         let began = Instant::now();
-        Ok(Self { limits, campaign, to_repeat, began, started: 0, passed: 0, failed: 0 })
+        Ok(Self { limits, campaign, to_repeat, began, build, started: 0, passed: 0, failed: 0 })
     }
 
-    /// Returns the seed to run next, or `None` if the slice is over. The seeds that have failed or
-    /// were interrupted in earlier slices come first.
+    /// Returns the seed to run next, or `None` if the slice is over. The seeds that were interrupted,
+    /// or have failed on another build, come first.
     pub fn take_seed(&mut self) -> Option<u64> {
         let is_over = self.limits.seeds_max.is_some_and(|max| self.started >= max)
             || self.limits.time_max.is_some_and(|max| self.began.elapsed() >= max)
@@ -76,7 +94,8 @@ impl Slice {
         reached: impl IntoIterator<Item: Display>,
     ) -> Result<()> {
         self.passed += 1;
-        self.campaign.unresolved.remove(&seed);
+        self.campaign.unfinished.remove(&seed);
+        self.campaign.failed.remove(&seed);
         for state in reached {
             let runs = self.campaign.reached.entry(state.to_string()).or_default();
             *runs = runs.saturating_add(1);
@@ -84,29 +103,39 @@ impl Slice {
         self.save()
     }
 
-    /// Records that a seed has failed. The next slice repeats that seed.
-    pub fn record_failure(&mut self) -> Result<()> {
+    /// Records that a seed has failed. The first slice on another build repeats that seed.
+    pub fn record_failure(&mut self, seed: u64) -> Result<()> {
         self.failed += 1;
+        self.campaign.unfinished.remove(&seed);
+        self.campaign.failed.insert(seed, self.build);
         self.save()
     }
 
-    /// Ends the slice, and returns the reasons why its campaign has not passed: the seeds that are
-    /// due for a repetition, and the `required` states that no seed has reached. Seeds that belong
-    /// to no campaign need not reach any state.
+    /// Ends the slice, and returns the reasons why its campaign has not passed: the seeds that have
+    /// not, the `required` states that no seed has reached, and too few clean slices. Seeds that
+    /// belong to no campaign need not reach any state.
     pub fn finish(&mut self, required: impl IntoIterator<Item: Display>) -> Result<Vec<String>> {
         if self.limits.campaign.is_none() {
             return Ok(Vec::new());
         }
-        self.campaign.slices.push([self.began.elapsed().as_secs(), self.passed, self.failed]);
         self.save()?;
-        let Campaign { unresolved, reached, .. } = &self.campaign;
-        let seeds = unresolved.iter().map(|seed| format!("the seed {seed} has not passed"));
+        let Campaign { unfinished, failed, reached, slices, .. } = &self.campaign;
+        let seeds = failed.keys().chain(unfinished);
+        let mut reasons = Vec::from_iter(seeds.map(|it| format!("the seed {it} has not passed")));
         let states = required.into_iter().map(|state| state.to_string());
         let missed = states.filter(|state| reached.get(state).is_none_or(|runs| *runs == 0));
-        Ok(seeds.chain(missed.map(|state| format!("no run has reached {state}"))).collect())
+        reasons.extend(missed.map(|state| format!("no run has reached {state}")));
+        let latest = slices.iter().rev().take_while(|[_, _, failed]| *failed == 0);
+        let clean = latest.filter(|[_, passed, _]| *passed > 0).count();
+        if clean < CLEAN_SLICES {
+            reasons.push(format!("it ends with {clean} of {CLEAN_SLICES} clean slices"));
+        }
+        Ok(reasons)
     }
 
-    fn save(&self) -> Result<()> {
+    fn save(&mut self) -> Result<()> {
+        let current = self.campaign.slices.last_mut().expect("this slice was added at its start");
+        *current = [self.began.elapsed().as_secs(), self.passed, self.failed];
         let Some(path) = &self.limits.campaign else { return Ok(()) };
         durable::replace(path, &self.to_string())
             .with_context(|| format!("cannot write {}", path.display()))
@@ -116,9 +145,10 @@ impl Slice {
 /// Writes the progress of the campaign, as its file has it.
 impl Display for Slice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Campaign { next_seed, unresolved, reached, slices } = &self.campaign;
+        let Campaign { next_seed, unfinished, failed, reached, slices } = &self.campaign;
         writeln!(f, "next {next_seed}")?;
-        unresolved.iter().try_for_each(|seed| writeln!(f, "repeat {seed}"))?;
+        unfinished.iter().try_for_each(|seed| writeln!(f, "repeat {seed}"))?;
+        failed.iter().try_for_each(|(seed, build)| writeln!(f, "failed {seed} on {build}"))?;
         reached.iter().try_for_each(|(state, runs)| writeln!(f, "reached {state} {runs}"))?;
         slices.iter().try_for_each(|[seconds, passed, failed]| {
             writeln!(f, "slice {seconds} s {passed} passed {failed} failed")
@@ -130,11 +160,13 @@ impl Display for Slice {
 #[derive(Debug, Default)]
 struct Campaign {
     next_seed: u64,
-    /// The seeds that have failed, or have not finished.
-    unresolved: BTreeSet<u64>,
+    /// The new seeds that have started, but have not finished.
+    unfinished: BTreeSet<u64>,
+    /// The seeds that have failed, each with the build on which it did.
+    failed: BTreeMap<u64, u64>,
     /// The number of passed runs that reached each rare state, by the name of the state.
     reached: BTreeMap<String, u64>,
-    /// The seconds, the passed seeds and the failed seeds of each finished slice.
+    /// The seconds, the passed seeds and the failed seeds of each slice.
     slices: Vec<[u64; 3]>,
 }
 
@@ -142,7 +174,7 @@ impl Campaign {
     fn take_new_seed(&mut self) -> u64 {
         let seed = self.next_seed;
         self.next_seed = seed.wrapping_add(1);
-        self.unresolved.insert(seed);
+        self.unfinished.insert(seed);
         seed
     }
 
@@ -156,14 +188,17 @@ impl Campaign {
     fn read_line(&mut self, line: &str) -> Result<()> {
         match Vec::from_iter(line.split_whitespace())[..] {
             ["next", seed] => self.next_seed = seed.parse()?,
-            ["repeat", seed] => drop(self.unresolved.insert(seed.parse()?)),
+            ["repeat", seed] => drop(self.unfinished.insert(seed.parse()?)),
+            ["failed", seed, "on", build] => {
+                self.failed.insert(seed.parse()?, build.parse()?);
+            }
             ["reached", ref words @ .., runs] => {
                 self.reached.insert(words.join(" "), runs.parse()?);
             }
             ["slice", seconds, "s", passed, "passed", failed, "failed"] => {
                 self.slices.push([seconds.parse()?, passed.parse()?, failed.parse()?]);
             }
-            _ => bail!("expected a line that starts with `next`, `repeat`, `reached` or `slice`"),
+            _ => bail!("expected `next`, `repeat`, `failed`, `reached` or `slice`"),
         }
         Ok(())
     }
@@ -175,36 +210,51 @@ mod tests {
 
     const STATES: [&str; 2] = ["fault at a vote", "fault-at-purge"];
 
+    /// Runs a slice in which these seeds come next and pass, and returns the campaign's gaps.
+    fn pass(limits: &SliceLimits, seeds: &[u64], state: &str) -> Vec<String> {
+        let mut slice = Slice::begin(limits.clone()).unwrap();
+        for &seed in seeds {
+            assert_eq!(slice.take_seed(), Some(seed));
+            slice.record_pass(seed, [state]).unwrap();
+        }
+        slice.finish(STATES).unwrap()
+    }
+
     #[test]
-    fn campaign_repeats_failed_and_interrupted_seeds_first_and_requires_the_rare_states() {
+    fn campaign_passes_after_its_failed_seeds_pass_on_a_new_build_and_three_slices_are_clean() {
         let folder = tempfile::tempdir().unwrap();
-        let campaign = Some(folder.path().join("campaign"));
-        let limits = SliceLimits { first_seed: 7, campaign, ..SliceLimits::default() };
+        let program = tempfile::NamedTempFile::new().unwrap();
+        let limits = SliceLimits {
+            first_seed: 7,
+            campaign: Some(folder.path().join("campaign")),
+            program: Some(program.path().to_owned()),
+            ..SliceLimits::default()
+        };
         let mut killed = Slice::begin(limits.clone()).unwrap();
         assert_eq!([(); 3].map(|()| killed.take_seed().unwrap()), [7, 8, 9]);
-        killed.record_failure().unwrap();
+        killed.record_failure(7).unwrap();
         killed.record_pass(8, [STATES[0]]).unwrap();
 
-        let mut resumed = Slice::begin(limits.clone()).unwrap();
-        assert_eq!([(); 3].map(|()| resumed.take_seed().unwrap()), [7, 9, 10]);
-        resumed.record_pass(9, [""; 0]).unwrap();
-        resumed.record_pass(10, [""; 0]).unwrap();
-        let failures = ["the seed 7 has not passed", "no run has reached fault-at-purge"];
-        assert_eq!(resumed.finish(STATES).unwrap(), failures);
+        let gaps = [
+            "the seed 7 has not passed",
+            "no run has reached fault-at-purge",
+            "it ends with 1 of 3 clean slices",
+        ];
+        assert_eq!(pass(&limits, &[9, 10], STATES[0]), gaps);
 
-        let mut last = Slice::begin(limits).unwrap();
-        assert_eq!(last.take_seed(), Some(7));
-        last.record_pass(7, [STATES[1]]).unwrap();
-        assert_eq!(last.finish(STATES).unwrap(), [""; 0]);
-        assert_eq!(last.campaign.slices.iter().map(|slice| slice[1]).collect::<Vec<_>>(), [2, 1]);
+        let later = std::time::SystemTime::now() + Duration::from_secs(5);
+        program.as_file().set_modified(later).unwrap();
+        assert_eq!(pass(&limits, &[7], STATES[1]), ["it ends with 2 of 3 clean slices"]);
+        assert_eq!(pass(&limits, &[], STATES[1]), ["it ends with 2 of 3 clean slices"]);
+        assert_eq!(pass(&limits, &[11], STATES[1]), [""; 0]);
     }
 
     #[test]
     fn slice_ends_at_each_of_its_limits() {
         let count_failing_seeds = |limits| {
             let mut slice = Slice::begin(SliceLimits { seeds_max: Some(3), ..limits }).unwrap();
-            while slice.take_seed().is_some() {
-                slice.record_failure().unwrap();
+            while let Some(seed) = slice.take_seed() {
+                slice.record_failure(seed).unwrap();
             }
             slice.failed
         };

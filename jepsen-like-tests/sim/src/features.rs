@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 
 use crate::random::Dice;
@@ -47,7 +48,7 @@ pub enum Feature {
     Crashes,
     /// Links are cut, and lose and duplicate messages.
     Partitions,
-    /// Many responses to some kinds of calls between members are lost.
+    /// Many responses between members are lost, to rare calls and to some other kinds.
     LostResponses,
     /// A lane is held in one direction, and releases one message at a time.
     HeldLanes,
@@ -85,11 +86,16 @@ pub enum Feature {
     Inspections,
     /// The cluster follows a second cluster, and switches roles with it.
     Moves,
+    /// The cluster is the standby of a second cluster, which has its own clients.
+    Standbys,
 }
 
 impl Feature {
-    /// The features that a run with [`Feature::Moves`] never has.
-    const EXCLUDED_BY_MOVES: &[Self] = &[
+    /// The features that give a run a second cluster.
+    const WITH_SOURCE: [Self; 2] = [Self::Moves, Self::Standbys];
+
+    /// The features that a run with a second cluster never has.
+    const EXCLUDED_BY_SOURCE: &[Self] = &[
         Self::Joins,
         Self::Growth,
         Self::Updates,
@@ -109,7 +115,8 @@ impl Feature {
     /// Returns the share of the seeds that have this feature, in thousandths.
     fn per_mille(self) -> u32 {
         match self {
-            Self::Moves => 100,
+            Self::Moves => 80,
+            Self::Standbys => 120,
             Self::Spares | Self::RateLimits => 200,
             Self::Alarms | Self::FullDisks | Self::Churn => 250,
             Self::StoppedClocks | Self::DamagedDisks | Self::Updates => 300,
@@ -145,6 +152,17 @@ pub struct FeatureOverrides {
 }
 
 impl FeatureOverrides {
+    /// Rejects a request for features that no run can have together.
+    pub fn check(&self) -> Result<()> {
+        let wanted = Vec::from_iter(self.with.iter().chain(self.only.iter().flatten()));
+        match wanted.iter().find(|feature| Feature::EXCLUDED_BY_SOURCE.contains(feature)) {
+            Some(other) if wanted.iter().any(|it| Feature::WITH_SOURCE.contains(it)) => {
+                bail!("a run with moves or standbys cannot have {other}")
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the features of the run with this seed.
     #[must_use]
     pub fn draw(&self, seed: u64) -> BTreeSet<Feature> {
@@ -155,13 +173,13 @@ impl FeatureOverrides {
             Some(only) => only.iter().copied().collect(),
             None => Feature::value_variants().iter().copied().filter(is_drawn).collect(),
         };
-        if self.with.iter().any(|feature| Feature::EXCLUDED_BY_MOVES.contains(feature)) {
-            features.remove(&Feature::Moves);
+        if self.with.iter().any(|feature| Feature::EXCLUDED_BY_SOURCE.contains(feature)) {
+            features.retain(|feature| !Feature::WITH_SOURCE.contains(feature));
         }
         features.extend(&self.with);
         features.retain(|feature| !self.without.contains(feature));
-        if features.contains(&Feature::Moves) {
-            features.retain(|feature| !Feature::EXCLUDED_BY_MOVES.contains(feature));
+        if Feature::WITH_SOURCE.iter().any(|feature| features.contains(feature)) {
+            features.retain(|feature| !Feature::EXCLUDED_BY_SOURCE.contains(feature));
         }
         features
     }

@@ -78,15 +78,25 @@ impl Ledger {
                 known.changes
             )),
             None if revision == self.newest() + 1 => {
-                let written = written(events)?;
-                for kv in &written.key_values {
-                    self.versions.entry(kv.key.clone()).or_default().push(kv.clone());
-                }
-                self.revisions.insert(revision, written);
+                self.append(written(events)?);
                 Ok(())
             }
             None => Err(anyhow!("revision {revision} was made after {}", self.newest())),
         }
+    }
+
+    /// Records the further revisions of a source, which its standby must then reproduce.
+    pub(crate) fn copy_revisions(&mut self, source: &Self) {
+        for (_, changes) in source.revisions.range(self.newest() + 1..) {
+            self.append(changes.clone());
+        }
+    }
+
+    fn append(&mut self, changes: RevisionChanges) {
+        for kv in &changes.key_values {
+            self.versions.entry(kv.key.clone()).or_default().push(kv.clone());
+        }
+        self.revisions.insert(self.newest() + 1, changes);
     }
 
     /// Records or checks the leader of a term. Returns true if the term is new.

@@ -63,6 +63,7 @@ mod run;
 mod schedule;
 mod space_alarms;
 mod stalls;
+mod standby;
 mod state;
 mod trace;
 mod trial;

@@ -69,6 +69,7 @@ impl SimArguments {
             time_max: is_campaign.then(|| Duration::from_secs(self.minutes.saturating_mul(60))),
             until_found: self.until_found,
             campaign: self.campaign.clone(),
+            program: None,
         }
     }
 
@@ -85,6 +86,7 @@ impl SimArguments {
 
 fn main() -> Result<ExitCode> {
     let arguments = &SimArguments::parse();
+    arguments.features.check()?;
     let slice = Mutex::new(Slice::begin(arguments.limits())?);
     std::thread::scope(|scope| {
         let spawn = |_| scope.spawn(|| run_seeds(arguments, &slice));
@@ -100,7 +102,7 @@ fn main() -> Result<ExitCode> {
     }
     failures.iter().for_each(|failure| println!("the campaign fails: {failure}"));
     println!("suite sim: {} passed, {} failed", slice.passed, slice.failed);
-    let has_passed = slice.failed == 0 && failures.is_empty();
+    let has_passed = slice.passed > 0 && slice.failed == 0 && failures.is_empty();
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -129,7 +131,7 @@ fn record(arguments: &SimArguments, slice: &mut Slice, outcome: &RunOutcome) -> 
     print(arguments, outcome);
     match outcome.findings.is_empty() {
         true => slice.record_pass(outcome.seed, outcome.reached.keys())?,
-        false => slice.record_failure()?,
+        false => slice.record_failure(outcome.seed)?,
     }
     let done = slice.passed + slice.failed;
     if done.is_multiple_of(10) {

@@ -16,7 +16,7 @@ use crate::cluster::SimCluster;
 use crate::faults::Nemesis;
 use crate::plan::SimPlan;
 use crate::random::Dice;
-use crate::verdict::{LIVENESS_TIMEOUT, write_through};
+use crate::verdict::LIVENESS_TIMEOUT;
 
 /// Runs the source, its faults and the operator for the time of the faults.
 pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
@@ -24,8 +24,7 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     cluster.world.leases.lock().has_source = true;
     let mut dice = cluster.world.dice("moves");
     source.lost_per_mille.store(1000, Ordering::Relaxed);
-    source.cluster.start(&source.cluster.members()).await;
-    write_through(&source.cluster, 0, Instant::now() + LIVENESS_TIMEOUT).await;
+    source.start().await;
     source.lost_per_mille.store(*dice.pick(&[0, 0, 2, 10]), Ordering::Relaxed);
     let (mut nemesis, has_faults) = (Nemesis::new(&source.cluster, plan), dice.chance(400));
     let faults = async {
@@ -83,11 +82,16 @@ async fn crash_in_switch(cluster: &Arc<SimCluster>, action: Action, dice: &mut D
     cluster.start(&cluster.down()).await;
 }
 
-async fn request(cluster: &SimCluster, action: Action, dice: &mut Dice) -> Result<(), String> {
+/// Sends a command to a random member. Only a promotion is not forced.
+pub(crate) async fn request(
+    cluster: &SimCluster,
+    action: Action,
+    dice: &mut Dice,
+) -> Result<(), String> {
     clock::pass(dice.millis(10, 1_000)).await;
     let process = cluster.process(dice.below(cluster.size())).ok_or("the member is down")?;
-    let (mut admin, request) =
-        (process.admin(), FollowRequest { action: action.into(), force: true });
+    let mut admin = process.admin();
+    let request = FollowRequest { action: action.into(), force: action != Action::Promote };
     let response = process
         .await_response(LIVENESS_TIMEOUT, admin.follow(request))
         .await
@@ -97,7 +101,8 @@ async fn request(cluster: &SimCluster, action: Action, dice: &mut Dice) -> Resul
     pause_us.map(drop)
 }
 
-fn state(cluster: &SimCluster) -> FollowState {
+/// Returns the newest record of the move that a running member has.
+pub(crate) fn state(cluster: &SimCluster) -> FollowState {
     let states =
         (0..cluster.size()).filter_map(|it| Some(cluster.process(it)?.reader().follow_state()));
     states.max_by_key(|state| state.sequence).unwrap_or_default()

@@ -41,6 +41,9 @@ use crate::world::SimWorld;
 /// The connection timeout of the production peer transport, which the simulation imitates.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The number of calls of one kind up to which that kind counts as rare.
+const RARE_CALLS_MAX: u64 = 5;
+
 /// The behaviour of links. *Units*: times in milliseconds, the resolution of virtual time, and
 /// probabilities per thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +92,8 @@ struct NetworkState {
     blocked: Vec<(usize, usize)>,
     /// The number of times that the streams of each member were reset.
     resets: Vec<u64>,
+    /// The number of responses to each kind of call under the faults.
+    responses: BTreeMap<&'static str, u64>,
     weather: LinkConditions,
     /// The base latency between two members, to which the link conditions add a random delay.
     distances: BTreeMap<(usize, usize), Duration>,
@@ -130,6 +135,7 @@ impl Network {
             cut: Vec::new(),
             blocked: Vec::new(),
             resets: vec![0; size],
+            responses: BTreeMap::new(),
             weather: LinkConditions::CALM,
             distances: BTreeMap::new(),
             dice: world.dice("network"),
@@ -273,14 +279,19 @@ impl SharedNetwork {
         }
     }
 
-    /// Decides whether a response is lost because the seed has singled out its kind of call. The
-    /// weather hardly ever loses the response to a rare call, such as a change of members.
-    fn loses_response_of(&self, call: &str) -> bool {
+    /// Decides whether a response is lost because its kind of call is rare, or the seed has singled
+    /// it out. The weather hardly ever loses the response to a rare call.
+    fn loses_response_of(&self, call: &'static str) -> bool {
         let world = &self.world;
-        world.has(Feature::LostResponses)
-            && world.is_disturbed.load(Ordering::Relaxed)
-            && world.dice(&format!("responses of {call}")).chance(400)
-            && self.state.lock().dice.chance(300)
+        if !(world.has(Feature::LostResponses) && world.is_disturbed.load(Ordering::Relaxed)) {
+            return false;
+        }
+        let state = &mut *self.state.lock();
+        let earlier = state.responses.entry(call).or_default();
+        *earlier += 1;
+        let is_rare = *earlier <= RARE_CALLS_MAX;
+        (is_rare || world.dice(&format!("responses of {call}")).chance(200))
+            && state.dice.chance(400)
     }
 
     /// Returns how often the streams of a member were reset.
@@ -530,7 +541,7 @@ impl Link {
     async fn bring_back<T: Message + 'static>(
         &self,
         number: u64,
-        name: &str,
+        name: &'static str,
         response: Option<Result<T, PeerError>>,
     ) -> Result<T, PeerError> {
         let (from, to) = (self.observer.process.member, self.to);

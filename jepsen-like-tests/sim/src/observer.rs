@@ -7,6 +7,7 @@
 //! - Entries and revisions match the ledger, and leases match the lease book.
 //! - A batch is visible in the member's state before it is published.
 //! - A member's vote survives a power loss.
+//! - A member whose snapshot was rejected as damaged finds that damage before it sends another.
 //! - No client gets an internal error.
 //!
 //! A process is not checked if it is dead (even if its tasks still run) or if its state was
@@ -14,6 +15,7 @@
 //!
 //! Must not know: links, clients.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -85,6 +87,8 @@ struct ObservedProgress {
     jumped: bool,
     /// The operations that the state prohibited at the last check.
     forbidden: Prohibitions,
+    /// The members that have rejected a snapshot of this process as damaged.
+    rejected_by: BTreeSet<usize>,
 }
 
 impl Observer {
@@ -158,6 +162,15 @@ impl Observer {
     pub(crate) fn check_error(&self, error: &Status) {
         if error.code() == Code::Internal && !self.is_disregarded() {
             self.found(format_args!("returned an internal error: {}", error.message()));
+        }
+    }
+
+    /// Records and checks that `receiver` has rejected a snapshot of this process as damaged.
+    pub(crate) fn check_damaged_snapshot(&self, receiver: usize) {
+        let is_repeated = !self.seen.lock().rejected_by.insert(receiver);
+        let has_noticed = self.reader.get().is_none_or(|reader| reader.damage().is_some());
+        if is_repeated && !has_noticed && !self.is_disregarded() {
+            self.found(format_args!("keeps sending damaged snapshots to m{receiver}"));
         }
     }
 
@@ -256,16 +269,23 @@ impl Observer {
     }
 
     /// Checks revisions against the ledger, and that they follow the previous revision without a
-    /// gap.
-    fn compare(&self, events: &[RevisionEvents]) {
-        for revision in events {
+    /// gap, unless a standby has replaced its copy.
+    fn compare(&self, batch: &AppliedBatch) {
+        if let Some(source) = &*self.world.source.lock() {
+            self.world.ledger.lock().copy_revisions(&source.ledger.lock());
+        }
+        let is_replaced = batch.replaces_history();
+        for revision in &batch.events {
             let noted = self.world.ledger.lock().published(revision);
             self.world.check(self.process, noted);
             let now = revision.revision.0;
             let before = self.seen.lock().revision.replace(now);
-            if before.is_some_and(|before| before + 1 != now) {
+            if before.is_some_and(|before| before + 1 != now) && !is_replaced {
                 self.found(format_args!("published revision {now} after {before:?}"));
             }
+        }
+        if is_replaced {
+            self.seen.lock().revision = Some(batch.revision.0);
         }
     }
 
@@ -310,7 +330,7 @@ impl Publisher for ObservingPublisher {
         observer.check_state();
         let forbidden = observer.seen.lock().forbidden.intersect(forbidden_before);
         observer.world.check(observer.process, forbidden.check(&batch.events));
-        observer.compare(&batch.events);
+        observer.compare(batch);
         let followed = observer.world.leases.lock().follow(&batch.events);
         observer.world.check(observer.process, followed);
         observer.check_leases();

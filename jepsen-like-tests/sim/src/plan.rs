@@ -62,7 +62,7 @@ pub(crate) struct SimPlan {
     pub(crate) trial: Trial,
     /// The long-lasting partition during which the healed cluster must keep serving.
     pub(crate) partition: Partition,
-    /// Whether the cluster follows a second one, and switches roles with it.
+    /// Whether the cluster follows a second one.
     pub(crate) moves: bool,
 }
 
@@ -123,7 +123,7 @@ impl SimPlan {
             partition: *dice.pick(&Partition::ALL),
             moves: false,
         };
-        if has(Feature::Moves) { plan.with_moves(dice) } else { plan }
+        if has(Feature::Moves) || has(Feature::Standbys) { plan.with_moves(dice) } else { plan }
     }
 
     /// Returns the slot of the spare member, if the run has one.

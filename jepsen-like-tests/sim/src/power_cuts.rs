@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::RangeRequest;
 use raft::log::MemoryLogFiles;
 use store::engine::{Direction, Engine, Memory, Space, WriteBatch};
-use store::{Reader, Revision, Store, StoreOptions};
+use store::{ReadError, Reader, Revision, Store, StoreOptions};
 
 use crate::durability::{Disks, read_entry_terms};
 use crate::random::Dice;
@@ -90,16 +90,20 @@ pub(crate) fn check_state(engine: &dyn Engine, live: &Reader) -> Result<()> {
     let copy = Memory::new();
     copy.write(rows)?;
     let opened = Store::open(Arc::new(copy), StoreOptions::default())?.reader();
+    let served = match describe_state(live) {
+        // The next write discards the copy of a standby, which can no longer be read.
+        Err(ReadError::Compacted { .. }) => return Ok(()),
+        served => served?,
+    };
     // The engine of a snapshot is written before it is in use.
     if opened.applied() == live.applied() {
-        let (opened, live) = (describe_state(&opened)?, describe_state(live)?);
-        let difference = opened.iter().zip(&live).find(|(opened, live)| opened != live);
+        let difference = describe_state(&opened)?.into_iter().zip(served).find(|it| it.0 != it.1);
         ensure!(difference.is_none(), "it opens with the first instead of {difference:?}");
     }
     Ok(())
 }
 
-fn describe_state(reader: &Reader) -> Result<[String; 6]> {
+fn describe_state(reader: &Reader) -> Result<[String; 6], ReadError> {
     let (key, range_end) = (vec![0].into(), vec![0].into());
     let all =
         reader.range(&RangeRequest { key, range_end, keys_only: true, ..Default::default() })?;

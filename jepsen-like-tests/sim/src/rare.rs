@@ -58,6 +58,8 @@ pub enum RareState {
     DivergenceRepaired,
     /// The leader began to replace a voter with the spare.
     SpareUsed,
+    /// A standby fell behind a compaction of its source, and replaced its copy.
+    StandbySeededAgain,
     /// The majority served after the faults, while a minority was still broken.
     MinorityStayedBroken,
 }

@@ -32,6 +32,9 @@ pub(crate) async fn send(process: &SimProcess, request: Request) -> Result<i64, 
     let mut leases = process.leases();
     let header = match request {
         Request::Put(put) => process.kv().put(put).await.map(|it| it.get_ref().header),
+        Request::DeleteRange(range) => {
+            process.kv().delete_range(range).await.map(|it| it.get_ref().header)
+        }
         Request::LeaseGrant(grant) => leases.lease_grant(grant).await.map(|it| it.get_ref().header),
         Request::LeaseRevoke(id) => leases.lease_revoke(id).await.map(|it| it.get_ref().header),
         other => Err(Status::internal(format!("no client of the simulation sends {other:?}"))),

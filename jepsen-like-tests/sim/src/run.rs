@@ -4,6 +4,7 @@
 //! number generator, so the result depends only on the settings.
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::watchers::Watchers;
 use crate::world::SimWorld;
 use crate::{
     administrator, churn, clock, moves, operator, panics, partitions, repair, space_alarms, stalls,
-    trial, verdict,
+    standby, trial, verdict,
 };
 
 /// The settings of a simulation run.
@@ -115,7 +116,8 @@ pub fn run(settings: &Settings) -> RunOutcome {
         .rng_seed(RngSeed::from_bytes(&settings.seed.to_le_bytes()))
         .build()
         .expect("a runtime without I/O needs no system resources");
-    let load = runtime.block_on(simulate(&world, &plan));
+    // The hook has recorded a panic, which then becomes a finding of this seed.
+    let load = catch_unwind(AssertUnwindSafe(|| runtime.block_on(simulate(&world, &plan))));
     drop(runtime);
     for panic in panics::take() {
         world.findings.add(format_args!("{panic}"));
@@ -142,7 +144,7 @@ pub fn run(settings: &Settings) -> RunOutcome {
 }
 
 /// Runs the cluster through all phases, stopping early at the first finding.
-async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>> {
+async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Arc<SimLoad> {
     world.note(format_args!("seed {} {:?} {plan:?}", world.seed, world.features));
     let cluster = Arc::new(SimCluster::new(world, plan));
     let load = SimLoad::new(&cluster);
@@ -156,7 +158,7 @@ async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Option<Arc<SimLoad>>
             }
         }
     }
-    Some(load)
+    load
 }
 
 async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
@@ -164,6 +166,10 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     administrator::create_users(cluster).await;
     repair::wait_until_prepared(cluster).await;
     let changes = operator::start(cluster, plan).await;
+    standby::run(cluster, plan).await;
+    if plan.moves && !cluster.world.has(Feature::Moves) {
+        return;
+    }
     let watchers = Watchers::start(cluster);
     let clients = tokio::spawn(Arc::clone(load).run(plan.clone()));
     let holders = Holders::start(cluster, load, plan);

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(crate) struct SimWorld {
     pub(crate) trace: Trace,
     pub(crate) findings: Findings,
     pub(crate) ledger: Mutex<Ledger>,
+    /// The world of the source, while the members may skip some of its revisions.
+    pub(crate) source: Mutex<Option<Arc<SimWorld>>>,
     pub(crate) leases: Mutex<LeaseBook>,
     pub(crate) features: BTreeSet<Feature>,
     /// How often the run has reached each rare state.
@@ -56,6 +59,7 @@ impl SimWorld {
             trace,
             findings: Findings::default(),
             ledger: Mutex::default(),
+            source: Mutex::default(),
             leases: Mutex::default(),
             features: BTreeSet::new(),
             reached: Mutex::default(),

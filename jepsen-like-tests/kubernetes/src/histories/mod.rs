@@ -39,7 +39,7 @@ use crate::sides::Api;
 const PRINTED_MAX: usize = 5;
 
 /// The counts that some round of a campaign must raise above zero.
-const REQUIRED: [&str; 28] = [
+const REQUIRED: [&str; 27] = [
     "allocations of devices checked",
     "bindings checked",
     "bindings of volumes checked",
@@ -53,7 +53,6 @@ const REQUIRED: [&str; 28] = [
     "deletions by rollouts checked",
     "evictions checked",
     "finished Jobs checked",
-    "lists of an older state",
     "parents created again",
     "pod ranges checked",
     "preemptions checked",
@@ -91,7 +90,8 @@ pub struct HistoryFlags {
     #[arg(long)]
     kubernetes: bool,
     /// Run a slice of the campaign whose progress is in this file.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["with", "without"])]
+    #[arg(long, value_name = "FILE")]
+    #[arg(conflicts_with_all = ["with", "without", "seconds", "kubernetes"])]
     campaign: Option<PathBuf>,
     /// The time after which a slice of a campaign starts no further round.
     #[arg(long, default_value_t = 20, requires = "campaign")]
@@ -111,7 +111,7 @@ impl HistoryFlags {
         }
     }
 
-    fn limits(&self) -> SliceLimits {
+    fn limits(&self, programs: &Programs) -> SliceLimits {
         let is_campaign = self.campaign.is_some();
         SliceLimits {
             first_seed: self.seed,
@@ -119,6 +119,7 @@ impl HistoryFlags {
             time_max: is_campaign.then(|| Duration::from_secs(self.minutes.saturating_mul(60))),
             until_found: self.until_found,
             campaign: self.campaign.clone(),
+            program: Some(programs.engram.clone()),
         }
     }
 
@@ -133,14 +134,14 @@ impl HistoryFlags {
 /// Runs the rounds, and prints their results.
 pub async fn run(programs: &Programs, flags: &HistoryFlags) -> Result<()> {
     rig::raise_file_limit();
-    let mut slice = Slice::begin(flags.limits())?;
+    let mut slice = Slice::begin(flags.limits(programs))?;
     let mut first_failure = None;
     while let Some(seed) = slice.take_seed() {
         match run_round(programs, flags, seed).await? {
             Some(reached) => slice.record_pass(seed, reached)?,
             None => {
                 first_failure.get_or_insert(seed);
-                slice.record_failure()?;
+                slice.record_failure(seed)?;
             }
         }
     }

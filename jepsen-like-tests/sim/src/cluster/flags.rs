@@ -44,13 +44,18 @@ pub(super) fn config(
         true => *pending_dice.pick(&[1, 4, 8, 32, 65_536, 65_536]),
         false => 65_536,
     };
+    let pending_bytes = match world.has(Feature::SmallLimits) {
+        true => *pending_dice.pick(&[1, 2_000, 1 << 28, 1 << 28, 1 << 28, 1 << 28]),
+        false => 1 << 28,
+    };
     let line = format!(
         "--name m{member} --initial-advertise-peer-urls {own} --initial-cluster {initial} \
          --initial-cluster-state {state} --initial-cluster-token {token} \
          --heartbeat-interval {heartbeat_ms} --election-timeout {election_ms} \
          --strict-reconfig-check={is_strict} --max-learners {learners} --auto-repair={repairs} \
          --spare={is_spare} --replace-dead-after {dead_after_s}s --snapshot-count {} \
-         --watch-progress-notify-interval {}ms --max-pending-writes {pending_writes} {follow}",
+         --watch-progress-notify-interval {}ms --max-pending-writes {pending_writes} \
+         --max-pending-write-bytes {pending_bytes} {follow}",
         plan.retention.keep_entries,
         plan.progress_interval.as_millis(),
         initial = initial.join(","),

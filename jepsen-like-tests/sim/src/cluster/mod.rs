@@ -29,6 +29,7 @@ use services::etcdserverpb::watch_client::WatchClient;
 use store::engine::Space;
 use store::{MemberId, Reader};
 
+pub(crate) use self::source::SimSource;
 use crate::canary::Canary;
 use crate::clock::{self, ClockFaults};
 use crate::disk::SimLogFiles;
@@ -166,7 +167,7 @@ pub(crate) struct SimCluster {
     pub(crate) network: Network,
     pub(crate) disks: Arc<Disks>,
     /// The cluster that this one follows.
-    pub(crate) source: Option<Arc<source::SimSource>>,
+    pub(crate) source: Option<Arc<SimSource>>,
     pub(crate) book: Mutex<MemberBook>,
     pub(crate) roster: Mutex<roster::Roster>,
     slots: Vec<MemberSlot>,
@@ -211,7 +212,7 @@ impl SimCluster {
             world: Arc::clone(world),
             network,
             disks: Arc::new(Disks::new(size)),
-            source: plan.moves.then(|| source::SimSource::new(world, plan)),
+            source: plan.moves.then(|| SimSource::new(world, plan)),
             book: Mutex::new(book),
             roster: Mutex::default(),
             slots: (0..size).map(slot).collect(),

@@ -2,16 +2,24 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use bytes::Bytes;
 use follow::{FollowError, SourceDialer, SourceSnapshot, StoreLink};
+use futures::StreamExt as _;
+use futures::stream::{self, BoxStream};
+use http_body_util::{BodyStream, StreamBody};
 use parking_lot::Mutex;
 use prost::Message as _;
+use proto::etcdserverpb::HashKvResponse;
 use proto::mvccpb::{Event, KeyValue};
 use raft_proto::log::SourceRow;
 use services::admin::admin_client::AdminClient;
 use store::StorageError;
+use tokio::time::Instant;
 use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http;
 use tower::ServiceExt as _;
 
 use super::{SimCluster, SimProcess};
@@ -20,6 +28,7 @@ use crate::observer::Observer;
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::schedule::SimService;
+use crate::verdict::{LIVENESS_TIMEOUT, write_through};
 use crate::world::SimWorld;
 
 pub(super) const FLAGS: &str = "--follow=source --forward-writes --follow-compare-interval=3s";
@@ -28,6 +37,14 @@ pub(crate) struct SimSource {
     pub(crate) cluster: Arc<SimCluster>,
     /// The share of requests, and of responses, that are lost.
     pub(crate) lost_per_mille: AtomicU32,
+    /// Whether all calls and streams to the source fail.
+    pub(crate) is_cut: AtomicBool,
+    /// Whether the snapshots that are requested now break off before their last row.
+    pub(crate) breaks_downloads: AtomicBool,
+    /// The number of snapshots that did not break off.
+    pub(crate) complete_downloads: AtomicU32,
+    /// A member that reports the hashes of another history, as a diverged member of etcd does.
+    pub(crate) odd_member: Mutex<Option<usize>>,
     endpoints: Vec<String>,
     dice: Mutex<Dice>,
 }
@@ -41,9 +58,19 @@ impl SimSource {
         Arc::new(Self {
             cluster: Arc::new(SimCluster::new(&Arc::new(own), &plan)),
             lost_per_mille: 0.into(),
+            is_cut: false.into(),
+            breaks_downloads: false.into(),
+            complete_downloads: 0.into(),
+            odd_member: Mutex::default(),
             endpoints: (0..plan.members).map(|member| member.to_string()).collect(),
             dice: Mutex::new(world.dice("links to the source")),
         })
+    }
+
+    /// Starts the members, and waits until they serve.
+    pub(crate) async fn start(&self) {
+        self.cluster.start(&self.cluster.members()).await;
+        write_through(&self.cluster, 0, Instant::now() + LIVENESS_TIMEOUT).await;
     }
 
     pub(super) fn dialer(self: &Arc<Self>, caller: &Arc<Observer>) -> Box<dyn SourceDialer> {
@@ -57,8 +84,51 @@ impl SimSource {
         let is_late = self.dice.lock().chance(lost_per_mille);
         let latency = self.dice.lock().millis(1, if is_late { 2_500 } else { 3 });
         clock::pass(latency).await;
-        if is_lost || to.is_dead() { Err("the connection broke") } else { Ok(()) }
+        let is_lost = is_lost || to.is_dead() || self.is_cut.load(Ordering::Relaxed);
+        if is_lost { Err("the connection broke") } else { Ok(()) }
     }
+
+    /// Carries the messages of a response from a process of the source.
+    fn carry_body(self: Arc<Self>, body: Body, from: Arc<Observer>, is_hash: bool) -> Body {
+        Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
+            if self.is_cut.load(Ordering::Relaxed) {
+                return Err(Status::unavailable("the connection broke"));
+            }
+            let is_odd = is_hash && *self.odd_member.lock() == Some(from.process.member);
+            Ok(frame?.map_data(|message| if is_odd { alter_hash(&message) } else { message }))
+        })))
+    }
+
+    /// Returns rows that take a while to read, and that may break off.
+    fn download(&self, rows: Vec<SourceRow>) -> RowReader {
+        let mut dice = self.dice.lock();
+        let longest_ms = *dice.pick(&[0, 50, 1_500]);
+        let (delay, first_late) = (dice.millis(0, longest_ms), dice.below(rows.len().max(1)));
+        let breaks = self.breaks_downloads.load(Ordering::Relaxed);
+        self.complete_downloads.fetch_add(u32::from(!breaks), Ordering::Relaxed);
+        Box::new(move || {
+            let (early, late) = rows.split_at(first_late);
+            let late = match breaks {
+                true => vec![Err(FollowError::UnusableSnapshot("it breaks off".to_owned()))],
+                false => late.iter().cloned().map(Ok).collect(),
+            };
+            let late = stream::once(async move {
+                clock::pass(delay).await;
+                stream::iter(late)
+            });
+            stream::iter(early.to_vec()).map(Ok).chain(late.flatten()).boxed()
+        })
+    }
+}
+
+type RowReader = Box<dyn Fn() -> BoxStream<'static, follow::Result<SourceRow>> + Send + Sync>;
+
+/// Changes the hash in a `HashKV` response, which follows gRPC's flag and length.
+fn alter_hash(message: &Bytes) -> Bytes {
+    let mut response = HashKvResponse::decode(message.slice(5..)).expect("it is one message");
+    response.hash = !response.hash;
+    let length = response.encoded_len() as u32;
+    [&[0][..], &length.to_be_bytes(), &response.encode_to_vec()].concat().into()
 }
 
 impl SimProcess {
@@ -88,13 +158,16 @@ impl SourceDialer for SimDialer {
         let process = self.source.cluster.process(endpoint.parse().expect("a number"));
         let (process, dialer) =
             (process.ok_or_else(|| Status::unavailable("it is down"))?, self.clone());
-        Ok(StoreLink::new(tower::service_fn(move |request| {
+        Ok(StoreLink::new(tower::service_fn(move |request: http::Request<Body>| {
             let (Self { source, caller }, process) = (dialer.clone(), Arc::clone(&process));
             // A request that has been sent cannot be taken back.
             let call = tokio::spawn(async move {
                 source.carry(&caller, &process.observer).await?;
+                let is_hash = request.uri().path().ends_with("/HashKV");
                 let Ok(response) = process.root.clone().oneshot(request).await;
-                source.carry(&process.observer, &caller).await.map(|()| response)
+                source.carry(&process.observer, &caller).await?;
+                let from = Arc::clone(&process.observer);
+                Ok(response.map(|body| source.carry_body(body, from, is_hash)))
             });
             async { call.await.unwrap_or(Err("the call has panicked")) }
         })))
@@ -123,9 +196,7 @@ impl SourceDialer for SimDialer {
             compacted,
             restored_at: 0,
             users: Default::default(),
-            read_rows: Box::new(move || {
-                Box::pin(futures::stream::iter(rows.clone().into_iter().map(Ok)))
-            }),
+            read_rows: self.source.download(rows),
         })
     }
 

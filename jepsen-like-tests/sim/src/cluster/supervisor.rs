@@ -139,7 +139,11 @@ async fn find_damage(cluster: &SimCluster, process: &SimProcess, interval: Durat
     loop {
         clock::pass(interval).await;
         if cluster.disks.0[process.observer.process.member].is_damaged.load(Relaxed) {
-            process.reader().record_damage(DAMAGE.to_owned());
+            // During the faults, a leader has to find its damage through its snapshots.
+            let is_disturbed = cluster.world.is_disturbed.load(Relaxed);
+            if !(is_disturbed && process.member.leadership().is_leader) {
+                process.reader().record_damage(DAMAGE.to_owned());
+            }
         } else if let Some(damage) = process.reader().damage()
             && !(process.is_claimed() || process.observer.is_disregarded())
         {

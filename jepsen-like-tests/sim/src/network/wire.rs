@@ -16,6 +16,7 @@ use futures::{Stream, StreamExt as _};
 use prost::Message;
 use raft::{Lane, PeerError, PeerHandler};
 use raft_proto::peer;
+use raft_proto::peer::ask_leader_request::Request as LeaderRequest;
 use tokio::sync::{mpsc, watch as channel};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -295,7 +296,11 @@ impl Link {
             Err(error) => error.to_string().into_bytes(),
         }));
         let lost = || Err(PeerError::NoResponse("the response was lost".to_owned()));
-        reply.next().await.unwrap_or_else(lost)
+        let reply = reply.next().await.unwrap_or_else(lost);
+        if matches!(reply, Err(PeerError::Damaged(_))) {
+            self.observer.check_damaged_snapshot(to);
+        }
+        reply
     }
 }
 
@@ -413,7 +418,14 @@ impl PeerHandler for Link {
                 let request = carried.clone();
                 async move { target.handler.ask_leader(request).await }.boxed()
             });
-            let reply = self.call("ask_leader", false, &request, call).await;
+            let name = match request.request {
+                Some(LeaderRequest::MemberAdd(_)) => "member_add",
+                Some(LeaderRequest::MemberRemove(_)) => "member_remove",
+                Some(LeaderRequest::MemberUpdate(_)) => "member_update",
+                Some(LeaderRequest::MemberPromote(_)) => "member_promote",
+                _ => "ask_leader",
+            };
+            let reply = self.call(name, false, &request, call).await;
             if let Ok(reply) = &reply {
                 self.shared.remember(reply);
             }

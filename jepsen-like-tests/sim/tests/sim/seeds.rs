@@ -12,7 +12,8 @@ fn run_clean(settings: &Settings) -> RunOutcome {
 fn only_the_same_seed_produces_the_same_trace() {
     let mut previous = None;
     for seed in 101..106 {
-        let settings = Settings { seed, keep_trace: true, ..Settings::default() };
+        let mut settings = Settings { seed, keep_trace: true, ..Settings::default() };
+        settings.features.without.push(Feature::Standbys);
         let (first, second) = (run_clean(&settings), run(&settings));
         assert_eq!(first_difference(&first, &second), None);
         assert!(first.trace.count() > 100, "seed {seed} did something");
@@ -43,6 +44,16 @@ fn clients_see_one_store_while_two_clusters_switch_roles_under_faults() {
         let features = [Moves, Crashes, Partitions, Transfers, Distances];
         assert!(run_clean(&Settings::only(seed, &features)).completed > 0, "seed {seed}");
     }
+}
+
+#[test]
+fn standby_that_falls_behind_a_compaction_replaces_its_copy_under_faults() {
+    use Feature::{Crashes, Partitions, Standbys};
+    let settings = |seed| Settings::only(seed, &[Standbys, Crashes, Partitions]);
+    let is_seeded_again = |it: &RunOutcome| it.reached.contains_key(&RareState::StandbySeededAgain);
+    let outcome = (1..=6).map(|seed| run_clean(&settings(seed))).find(is_seeded_again);
+    let outcome = outcome.expect("a standby falls behind");
+    assert_eq!(first_difference(&outcome, &run(&settings(outcome.seed))), None);
 }
 
 /// Runs seeds with only the features that the injected bug needs, and returns the first finding.

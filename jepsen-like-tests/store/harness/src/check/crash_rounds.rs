@@ -45,8 +45,8 @@ pub struct RoundsArguments {
     /// Start further seeds until this many minutes have passed.
     #[arg(long)]
     minutes: Option<u64>,
-    /// Keep the progress in this file, and continue from it. Seeds that have failed run first.
-    #[arg(long, value_name = "FILE")]
+    /// Keep the progress in this file, and continue from it.
+    #[arg(long, value_name = "FILE", requires = "minutes", conflicts_with_all = ["rounds", "etcd"])]
     campaign: Option<PathBuf>,
     /// Run the rounds on etcd instead of Engram.
     #[arg(long)]
@@ -72,6 +72,7 @@ pub async fn run(programs: &Programs, arguments: &RoundsArguments) -> Result<()>
         time_max: arguments.minutes.map(|minutes| Duration::from_secs(minutes.saturating_mul(60))),
         until_found: false,
         campaign: arguments.campaign.clone(),
+        program: Some(ServerKind::Engram.locate(programs)),
     })?;
     let mut passed = 0;
     let mut failed = 0;
@@ -92,7 +93,7 @@ pub async fn run(programs: &Programs, arguments: &RoundsArguments) -> Result<()>
         if summary.failed == 0 {
             slice.record_pass(seed, report.counts.rare.reached().map(|(name, _)| name))?;
         } else {
-            slice.record_failure()?;
+            slice.record_failure(seed)?;
             repeat_command = arguments.repeat_command(seed);
         }
     }
