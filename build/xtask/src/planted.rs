@@ -9,7 +9,7 @@ mod bug;
 mod place;
 mod source_copy;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 use std::time::Instant;
@@ -80,7 +80,8 @@ pub(crate) fn run(root: &Path, target: &Path, arguments: &[String]) -> Result<bo
     if uses(Finder::Histories) {
         copy.build("engram-kubernetes")?;
     }
-    let mut search = Search { copy, seeds_max: arguments.seeds_max, controls: BTreeMap::new() };
+    let mut search =
+        Search { copy, seeds_max: arguments.seeds_max, passed_controls: BTreeSet::new() };
     let mut failed = 0;
     println!("{:<40} {:>5} {:>7}  finding", "planted bug", "seed", "seconds");
     for bug in &bugs {
@@ -104,8 +105,8 @@ type SearchResult = std::result::Result<(u64, String), String>;
 struct Search<'a> {
     copy: SourceCopy,
     seeds_max: &'a str,
-    /// Whether a seed of a harness passes while all bugs are switched off.
-    controls: BTreeMap<(&'static str, u64), bool>,
+    /// The seeds of each harness that have passed while all bugs were switched off.
+    passed_controls: BTreeSet<(&'static str, u64)>,
 }
 
 impl Search<'_> {
@@ -118,6 +119,10 @@ impl Search<'_> {
             let last_line = errors.lines().last().or(text.lines().last()).unwrap_or_default();
             return Ok(Err(format!("{}: {last_line}", output.status)));
         };
+        // A slow machine can keep a round from starting or from doing any work.
+        if message.starts_with("round: ") {
+            return Ok(Err(format!("seed {seed} could not be checked: {message}")));
+        }
         if !self.passes_without_bugs(bug.finder, seed)? {
             return Ok(Err(format!("seed {seed} also fails without the bug: {message}")));
         }
@@ -126,11 +131,13 @@ impl Search<'_> {
 
     fn passes_without_bugs(&mut self, finder: Finder, seed: u64) -> Result<bool> {
         let key = (finder.name(), seed);
-        if !self.controls.contains_key(&key) {
+        if !self.passed_controls.contains(&key) {
             let output = self.prepare(finder, seed, "1").output();
-            self.controls.insert(key, output.context("running the harness")?.status.success());
+            if output.context("running the harness")?.status.success() {
+                self.passed_controls.insert(key);
+            }
         }
-        Ok(self.controls[&key])
+        Ok(self.passed_controls.contains(&key))
     }
 
     /// Returns the command that runs seeds until the first fails, with all bugs switched off.
@@ -167,8 +174,6 @@ fn first_finding(output: &str) -> Option<(u64, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     /// Returns the root of the repository.

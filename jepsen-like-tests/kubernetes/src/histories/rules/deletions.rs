@@ -2,6 +2,8 @@
 //! or in foreground deletion, or its namespace or definition is terminating. An object loses an
 //! owner only if that owner orphans it, or leaves it to another owner.
 
+use std::ops::Range;
+
 use serde_json::Value;
 
 use crate::histories::collection::{namespace_key, owner_key, parent_keys};
@@ -12,6 +14,7 @@ use crate::histories::history::{
 use crate::histories::store::{Change, StoreHistory, elements, is_terminating, uid};
 
 const RULE: &str = "justified-deletions";
+const LEADER_LEASE: &str = "leases/kube-system/kube-controller-manager";
 
 pub(super) fn check(store: &StoreHistory, api: &ApiHistory, counts: &Counts) -> Vec<Finding> {
     let is_deletion = |call: &&Call| matches!(call.request, Request::Delete { .. });
@@ -43,7 +46,9 @@ pub(super) fn check(store: &StoreHistory, api: &ApiHistory, counts: &Counts) -> 
             counts.add("checked deletions by clients", 1);
         } else {
             let finding = Finding::new(RULE, format!("nothing justifies the deletion of {name}"));
-            let is_excused = has_server_error(api, change) || has_replaced_parent(store, change);
+            let is_excused = has_server_error(api, change)
+                || has_replaced_parent(store, change)
+                || is_orphan(store, change, before);
             findings.push(Finding { binds_kubernetes: !is_excused, ..finding });
         }
     }
@@ -58,7 +63,28 @@ fn find_reason(store: &StoreHistory, change: &Change, object: &Value) -> Option<
     }
     let owners = list_owners(object);
     let is_garbage = !owners.is_empty() && owners.iter().all(|it| has_let_go(store, change, it));
-    is_garbage.then_some("checked deletions of garbage")
+    (is_garbage && !is_orphan(store, change, object)).then_some("checked deletions of garbage")
+}
+
+/// Returns whether an owner was deleted with the policy `Orphan` while the object existed. A new
+/// leader of the controllers does not know of such owners once they are gone.
+fn is_orphan(store: &StoreHistory, change: &Change, object: &Value) -> bool {
+    list_owners(object).iter().any(|reference| {
+        let key = owner_key(&change.key, reference);
+        let orphans = |it: &Value| reference["uid"] == uid(it) && has_finalizer(it, "orphan");
+        let began = store.changes_of(&key).find(|it| it.after.as_deref().is_some_and(orphans));
+        began.is_some_and(|began| {
+            store.get(&change.key, began.revision).is_some_and(|it| uid(it) == uid(object))
+                && !has_had_finalizer(store, change, reference, "foregroundDeletion")
+                && !has_new_leader(store, began.revision..change.revision)
+        })
+    })
+}
+
+fn has_new_leader(store: &StoreHistory, revisions: Range<u64>) -> bool {
+    let holder = |lease: Option<&Value>| lease.map(|it| it["spec"]["holderIdentity"].clone());
+    let mut changes = store.changes_of(LEADER_LEASE).filter(|it| revisions.contains(&it.revision));
+    changes.any(|it| holder(it.before.as_deref()) != holder(it.after.as_deref()))
 }
 
 fn check_lost_owners(store: &StoreHistory, change: &Change, counts: &Counts) -> Option<Finding> {
@@ -195,6 +221,23 @@ mod tests {
         ] {
             let mut writes = Vec::from_iter(states.into_iter().map(|it| (WIDGET, it)));
             writes.extend([(A, dependent.clone()), (A, plain("u"))]);
+            assert_verdict(check, &writes, &ApiHistory::default(), expected);
+        }
+    }
+
+    #[test]
+    fn the_collector_does_not_delete_a_dependent_that_it_had_to_orphan() {
+        let owner =
+            json!({"apiVersion": "a.histories.test/v1", "kind": "Widget", "name": "w", "uid": "w"});
+        let dependent = (A, object("u", json!({"ownerReferences": [owner]})));
+        let orphaning = (WIDGET, foreign(terminating("w", &["orphan"])));
+        let election = (LEADER_LEASE, json!({"spec": {"holderIdentity": "next"}}));
+        for (mut writes, expected) in [
+            (vec![dependent.clone(), orphaning.clone()], UNJUSTIFIED),
+            (vec![dependent.clone(), orphaning.clone(), election], None),
+            (vec![orphaning, dependent], None),
+        ] {
+            writes.extend([(WIDGET, GONE), (A, GONE)]);
             assert_verdict(check, &writes, &ApiHistory::default(), expected);
         }
     }
