@@ -74,8 +74,8 @@ impl Slice {
         Ok(Self { limits, campaign, to_repeat, began, build, started: 0, passed: 0, failed: 0 })
     }
 
-    /// Returns the seed to run next, or `None` if the slice is over. The seeds that were interrupted,
-    /// or have failed on another build, come first.
+    /// Returns the seed to run next, or `None` if the slice is over. The seeds that were
+    /// interrupted, or have failed on another build, come first.
     pub fn take_seed(&mut self) -> Option<u64> {
         let is_over = self.limits.seeds_max.is_some_and(|max| self.started >= max)
             || self.limits.time_max.is_some_and(|max| self.began.elapsed() >= max)

@@ -16,7 +16,7 @@ use crate::cluster::SimCluster;
 use crate::faults::Nemesis;
 use crate::plan::SimPlan;
 use crate::random::Dice;
-use crate::verdict::LIVENESS_TIMEOUT;
+use crate::verdict::{LIVENESS_TIMEOUT, write_through};
 
 /// Runs the source, its faults and the operator for the time of the faults.
 pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
@@ -24,7 +24,7 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     cluster.world.leases.lock().has_source = true;
     let mut dice = cluster.world.dice("moves");
     source.lost_per_mille.store(1000, Ordering::Relaxed);
-    source.start().await;
+    start_source(&source.cluster).await;
     source.lost_per_mille.store(*dice.pick(&[0, 0, 2, 10]), Ordering::Relaxed);
     let (mut nemesis, has_faults) = (Nemesis::new(&source.cluster, plan), dice.chance(400));
     let faults = async {
@@ -42,6 +42,12 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     let _ = tokio::join!(faults, switches);
     source.lost_per_mille.store(0, Ordering::Relaxed);
     cluster.network.restore_all_links();
+}
+
+/// Starts the members of a source, and waits until they serve.
+pub(crate) async fn start_source(source: &Arc<SimCluster>) {
+    source.start(&source.members()).await;
+    write_through(source, 0, Instant::now() + LIVENESS_TIMEOUT).await;
 }
 
 /// Cuts off a member in the middle of some switches, which are too short for random faults to hit.

@@ -145,9 +145,11 @@ pub(crate) async fn finish(cluster: &SimCluster) {
 pub(crate) fn check_repair_counts(cluster: &SimCluster) {
     for (member, disk) in cluster.disks.0.iter().enumerate() {
         let count = disk.repaired_ids.lock().len();
+        // A wiped member that has missed the grant of its repair joins with its empty directory.
+        let is_wiped = cluster.roster.lock().wiped.contains(&member);
         let expected = match cluster.victim_id(member) {
             None => 0..=0,
-            Some(old_id) if old_id == cluster.id(member) => 0..=1,
+            Some(old_id) if old_id == cluster.id(member) || is_wiped => 0..=1,
             Some(_) => 1..=1,
         };
         if !expected.contains(&count) {

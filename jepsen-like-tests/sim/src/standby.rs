@@ -1,9 +1,9 @@
-//! Runs a cluster as the standby of a busy source, before its own clients start, if it has
-//! any. The source is written and compacted directly, so a standby that falls behind needs a new snapshot.
+//! Runs a cluster as the standby of a busy source, before any clients of its own start. The source
+//! is written and compacted directly, so a standby that falls behind needs a new snapshot.
 //!
 //! Invariants checked: a standby raises no alarm for a sound source, gives up its copy only for a
-//! complete snapshot, and catches up after the faults. It is never promoted beside a running source,
-//! and never becomes the primary while a member of the source has another history.
+//! complete snapshot, and catches up after the faults. It is never promoted beside a running
+//! source, and never becomes the primary while a member of the source has another history.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::cluster::{SimCluster, SimSource};
 use crate::faults::Nemesis;
 use crate::features::Feature;
-use crate::moves::{request, state};
+use crate::moves::{request, start_source, state};
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::rare::RareState;
@@ -44,7 +44,7 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         return;
     };
     *world.source.lock() = Some(Arc::clone(&source.cluster.world));
-    source.start().await;
+    start_source(&source.cluster).await;
     let mut dice = world.dice("standby");
     let plan =
         SimPlan { chaos: plan.chaos * 2 / 3, between_faults_ms: (2_000, 8_000), ..plan.clone() };

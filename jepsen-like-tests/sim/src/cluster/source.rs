@@ -16,7 +16,6 @@ use proto::mvccpb::{Event, KeyValue};
 use raft_proto::log::SourceRow;
 use services::admin::admin_client::AdminClient;
 use store::StorageError;
-use tokio::time::Instant;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
@@ -28,7 +27,6 @@ use crate::observer::Observer;
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::schedule::SimService;
-use crate::verdict::{LIVENESS_TIMEOUT, write_through};
 use crate::world::SimWorld;
 
 pub(super) const FLAGS: &str = "--follow=source --forward-writes --follow-compare-interval=3s";
@@ -65,12 +63,6 @@ impl SimSource {
             endpoints: (0..plan.members).map(|member| member.to_string()).collect(),
             dice: Mutex::new(world.dice("links to the source")),
         })
-    }
-
-    /// Starts the members, and waits until they serve.
-    pub(crate) async fn start(&self) {
-        self.cluster.start(&self.cluster.members()).await;
-        write_through(&self.cluster, 0, Instant::now() + LIVENESS_TIMEOUT).await;
     }
 
     pub(super) fn dialer(self: &Arc<Self>, caller: &Arc<Observer>) -> Box<dyn SourceDialer> {
