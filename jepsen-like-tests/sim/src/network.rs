@@ -44,6 +44,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of calls of one kind up to which that kind counts as rare.
 const RARE_CALLS_MAX: u64 = 5;
 
+/// The value of a put that was corrupted in transit.
+pub(crate) const ALTERED: &[u8] = b"altered";
+
 /// The behaviour of links. *Units*: times in milliseconds, the resolution of virtual time, and
 /// probabilities per thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -442,7 +445,7 @@ fn alter(entry: &mut raft_proto::log::Entry) -> bool {
         && let Some(raft_proto::log::command::Request::Put(put)) =
             decoded.commands.first_mut().and_then(|command| command.request.as_mut())
     {
-        put.value = bytes::Bytes::from_static(b"altered");
+        put.value = bytes::Bytes::from_static(ALTERED);
         *batch = decoded.encode_to_vec().into();
         return true;
     }

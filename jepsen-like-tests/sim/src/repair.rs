@@ -20,6 +20,7 @@ use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::rare::RareState;
 use crate::repair_disk::DAMAGE;
+use crate::trial::corrupt_state;
 use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged, write_through};
 
 const REPAIRS_TIMEOUT: Duration = Duration::from_secs(120);
@@ -166,13 +167,12 @@ pub(crate) async fn check_divergence_is_repaired(cluster: &SimCluster) {
     let is_fit =
         |it: &usize| *it != leader && cluster.must_repair(*it) && cluster.victim_id(*it).is_none();
     let Some(member) = running.iter().copied().find(is_fit) else { return };
-    let Some(process) = cluster.process(member) else { return };
     let old_id = cluster.id(member).0;
     cluster.add_victim(member);
-    process.observer.expect_corruption();
     cluster.disks.0[member].has_diverged.store(true, Relaxed);
-    cluster.network.corrupt(member);
-    write_through(cluster, leader, Instant::now() + LIVENESS_TIMEOUT).await;
+    if !corrupt_state(cluster, member, leader).await {
+        return;
+    }
     let is_done = |member: &usize| {
         let repair = cluster.process(*member).and_then(|process| process.reader().repair());
         repair.is_some_and(|it| it.old_id == old_id && it.state() == State::Done)

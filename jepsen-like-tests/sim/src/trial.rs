@@ -14,10 +14,13 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use proto::status::EtcdError;
 use raft_proto::log::command::Request;
+use store::Revision;
 use tokio::time::Instant;
 
 use crate::cluster::SimCluster;
+use crate::network::ALTERED;
 use crate::plan::Trial;
+use crate::rare::RareState;
 use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged, write_through};
 use crate::{clock, requests};
 
@@ -78,18 +81,37 @@ async fn write_with_slow_followers(cluster: &SimCluster, followers: &[usize]) {
         .await;
 }
 
+/// Alters puts on their way to a follower, and returns whether it has applied one. The follower may
+/// reject the altered message, or get a snapshot instead.
+pub(crate) async fn corrupt_state(cluster: &SimCluster, follower: usize, leader: usize) -> bool {
+    let Some(process) = cluster.process(follower) else { return false };
+    process.observer.expect_corruption();
+    let key = format!("settled{leader}");
+    for _ in 0..3 {
+        cluster.network.corrupt(follower);
+        let deadline = Instant::now() + LIVENESS_TIMEOUT;
+        write_through(cluster, leader, deadline).await;
+        let newest = cluster.world.ledger.lock().newest();
+        let has_applied = || process.reader().revision().0 >= newest || process.observer.is_dead();
+        eventually(cluster, deadline, "the follower did not apply a put", has_applied).await;
+        let value = process.reader().value_at(key.as_bytes(), Revision(0));
+        if value.is_ok_and(|kv| kv.is_some_and(|kv| kv.ends_with(ALTERED))) {
+            cluster.world.reach(RareState::StateCorrupted);
+            return true;
+        }
+    }
+    false
+}
+
 /// Corrupts the state of a follower and checks that the cluster detects the corruption. Must be the
 /// last step of a run.
 pub(crate) async fn check_corruption_is_detected(cluster: &SimCluster) {
     let followers = followers(cluster);
     let (Some(leader), [corrupt, others @ ..]) = (cluster.leader(), &followers[..]) else { return };
-    let Some(process) = cluster.process(*corrupt) else { return };
-    process.observer.expect_corruption();
-    cluster.network.corrupt(*corrupt);
-    let deadline = Instant::now() + LIVENESS_TIMEOUT;
-    if !write_through(cluster, leader, deadline).await {
+    if !corrupt_state(cluster, *corrupt, leader).await {
         return;
     }
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
     // Compat: etcd reports member ID 0 when a cluster has only two members and they disagree.
     let member_id = if others.is_empty() { 0 } else { cluster.id(*corrupt).0 };
     let alarm = AlarmType::Corrupt.into();
