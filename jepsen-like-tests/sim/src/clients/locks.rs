@@ -8,6 +8,7 @@
 //! Must not know: which faults are active.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use bytes::Bytes;
@@ -16,6 +17,7 @@ use proto::mvccpb::KeyValue;
 use proto::status::EtcdError;
 use proto::v3electionpb::{self as election, LeaderKey, LeaderResponse};
 use proto::v3lockpb as lock;
+use tokio::time::Instant;
 
 use super::SimLoad;
 use super::kv_model::check_revision;
@@ -27,13 +29,14 @@ const NAME: &str = "lock";
 /// The number of calls for one acquisition. With more calls in flight, a cancelled call stops
 /// yielding to the others, and may take the key from the call that repeats it.
 const CALLS_MAX: usize = 4;
+/// The longest time for which a call waits for the lock.
+const WAIT_MAX: Duration = Duration::from_secs(30);
 const KEY_LOST: [&str; 2] = ["mutex: session is expired", "election: not leader"];
 
 /// Acquires and releases the lock, again and again.
 pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
     // In some runs, the waiters stay behind one holder throughout a fault.
-    let hold_max_ms = *rpc.world().dice("lock holders").pick(&[400, 400, 8_000]);
-    rpc.is_patient = rpc.dice.chance(500);
+    let hold_max_ms = *rpc.world().dice("lock holders").pick(&[0, 0, 4_000, 60_000]);
     while load.goes_on().await {
         rpc.pause(300).await;
         let Some(lease) = rpc.grant().await else { continue };
@@ -44,7 +47,7 @@ pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
             gives_up: rpc.dice.chance(150),
             rpc: rpc.fork(),
         };
-        session.rpc.is_patient = rpc.is_patient;
+        session.rpc.timeout = rpc.dice.chance(700).then_some(WAIT_MAX);
         if session.gives_up {
             let revocation = async {
                 rpc.pause(300).await;
@@ -52,7 +55,7 @@ pub(super) async fn compete(load: Arc<SimLoad>, mut rpc: RpcClient) {
             };
             tokio::join!(session.acquire(), revocation);
         } else {
-            session.hold(hold_max_ms).await;
+            session.hold(&load, hold_max_ms).await;
         }
         while !rpc.revoke(lease).await && load.goes_on().await {
             rpc.pause(300).await;
@@ -72,9 +75,13 @@ struct LockSession {
 }
 
 impl LockSession {
-    async fn hold(&mut self, longest_ms: u64) {
+    async fn hold(&mut self, load: &SimLoad, longest_ms: u64) {
         let acquired = self.acquire().await;
-        self.rpc.pause(if acquired.is_some() { longest_ms } else { 400 }).await;
+        let end = Instant::now() + self.rpc.dice.millis(0, longest_ms);
+        self.rpc.pause(400).await;
+        while acquired.is_some() && Instant::now() < end && load.goes_on().await {
+            self.rpc.pause(400).await;
+        }
         let leader = acquired.map(|rev| LeaderKey {
             name: NAME.into(),
             key: self.key.clone(),

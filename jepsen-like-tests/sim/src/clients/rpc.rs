@@ -34,8 +34,6 @@ use crate::requests::{LIMITED, SKIPPED_AUTH_CHANGES};
 use crate::world::SimWorld;
 
 const ATTEMPTS_MAX: usize = 3;
-/// A timeout that exceeds the request timeout of every member.
-const PATIENT_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// One client's connection to the cluster.
 pub(super) struct RpcClient {
@@ -47,8 +45,8 @@ pub(super) struct RpcClient {
     /// The member that has answered the previous call. It gets most of the next calls, because
     /// one faulty member would otherwise keep all clients waiting.
     pub(super) responsive: Option<usize>,
-    /// Whether calls wait until the member itself gives up, unless they are cancelled.
-    pub(super) is_patient: bool,
+    /// The timeout of the calls that are not cancelled, instead of a random one.
+    pub(super) timeout: Option<Duration>,
     name: String,
 }
 
@@ -108,7 +106,7 @@ impl RpcClient {
             user: user.to_owned(),
             pinned: None,
             responsive: None,
-            is_patient: false,
+            timeout: None,
             name: name.to_owned(),
         }
     }
@@ -216,8 +214,8 @@ impl RpcClient {
             let timeout = if self.world().has(Feature::Cancellations) && self.dice.chance(150) {
                 let longest_ms = *self.dice.pick(&[2, 20, 200]);
                 self.dice.millis(0, longest_ms)
-            } else if self.is_patient {
-                PATIENT_TIMEOUT
+            } else if let Some(timeout) = self.timeout {
+                timeout
             } else {
                 let longest_ms = *self.dice.pick(&[2_000, 4_000, 12_000]);
                 self.dice.millis(500, longest_ms)

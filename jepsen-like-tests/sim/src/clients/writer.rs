@@ -5,6 +5,7 @@
 //! written by only one request. Must not know: which faults are active.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use checkers::history::{ClientAction, Operation, SwapOutcome};
@@ -22,6 +23,9 @@ use crate::clock;
 use crate::features::Feature;
 use crate::plan::SimPlan;
 use crate::requests;
+
+/// A timeout that exceeds the request timeout of every member.
+const LONG_TIMEOUT: Duration = Duration::from_secs(12);
 
 pub(super) struct KeyClient {
     load: Arc<SimLoad>,
@@ -162,7 +166,7 @@ impl KeyClient {
     async fn send(&mut self, request: Request) {
         let load = Arc::clone(&self.load);
         let mut rpc = self.rpc.fork();
-        rpc.is_patient = true;
+        rpc.timeout = Some(LONG_TIMEOUT);
         let mut call = tokio::spawn(async move {
             drop(load.execute(&mut rpc, &request).await);
             rpc.responsive
