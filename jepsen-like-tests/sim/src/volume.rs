@@ -14,8 +14,8 @@ const MIB: u64 = 1 << 20;
 const AMPLE: VolumeSpace =
     VolumeSpace { size_bytes: 100_000 * MIB, available_bytes: 50_000 * MIB, held_bytes: 64 * MIB };
 
-/// A volume on which a few more entries fit, a volume with only the reserve left, and a volume
-/// whose reserve is used up.
+/// Three states of a volume: a few more entries fit, only the reserve is left, and the reserve is
+/// used up.
 const SHORTAGES: [VolumeSpace; 3] = [
     VolumeSpace { available_bytes: 16 * MIB + 1_000, ..AMPLE },
     VolumeSpace { available_bytes: 0, ..AMPLE },
