@@ -101,7 +101,7 @@ pub(crate) const SUITES: &[Suite] = &[
     ),
     script("unsimulated lines", 20, "jepsen-like-tests/sim/coverage/run.sh 100").needs("llvm"),
     // Builds the simulation once more, from a copy of the source.
-    Suite::new("planted bugs", 60, Runner::Xtask, "planted simulation"),
+    Suite::new("planted bugs", 30, Runner::Xtask, "planted simulation"),
     store("metrics", 1, "metrics").needs("etcd, prometheus").whole_in_test(),
     script("dashboard and alerts", 2, "jepsen-like-tests/store/monitoring/check.py")
         .needs("prometheus")
@@ -197,7 +197,7 @@ pub(crate) const SUITES: &[Suite] = &[
         .sample("histories --seed 12 --seconds 30"),
     // Kubernetes passes the same rounds, which shows that the rules demand nothing unfair.
     kubernetes("histories, Kubernetes", 10, "histories --rounds 3 --kubernetes"),
-    Suite::new("planted bugs, histories", 90, Runner::Xtask, "planted histories"),
+    Suite::new("planted bugs, histories", 35, Runner::Xtask, "planted histories"),
     on_nodes("one node", 6, "jepsen-like-tests/machines/cluster/node/one-machine.sh"),
     on_nodes("two nodes", 6, "jepsen-like-tests/machines/cluster/node/two-machines.sh"),
     script("node and machine", 5, "jepsen-like-tests/machines/cluster/node/host.sh")
