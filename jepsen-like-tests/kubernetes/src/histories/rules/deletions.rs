@@ -195,6 +195,8 @@ mod tests {
         let owner =
             json!({"apiVersion": "a.histories.test/v1", "kind": "Widget", "name": "w", "uid": "w"});
         let dependent = object("u", json!({"ownerReferences": [owner]}));
+        let mut deleted = terminating("u", &["f"]);
+        deleted["metadata"]["ownerReferences"] = json!([owner]);
         for (states, expected) in [
             (vec![], None),
             (vec![plain("successor")], None),
@@ -203,7 +205,7 @@ mod tests {
             (vec![terminating("w", &["orphan"])], UNJUSTIFIED),
         ] {
             let mut writes = Vec::from_iter(states.into_iter().map(|it| (WIDGET, it)));
-            writes.extend([(A, dependent.clone()), (A, terminating("u", &["f"]))]);
+            writes.extend([(A, dependent.clone()), (A, deleted.clone())]);
             assert_verdict(check, &writes, &ApiHistory::default(), expected);
         }
     }
