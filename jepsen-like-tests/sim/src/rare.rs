@@ -54,6 +54,8 @@ pub enum RareState {
     SenderDamaged,
     /// A member was repaired.
     MemberRepaired,
+    /// A member died for good during its repair.
+    MemberDiedInRepair,
     /// A follower applied an altered entry.
     StateCorrupted,
     /// A member whose state differed from the others was repaired.

@@ -52,8 +52,9 @@ impl MembershipDraft {
             return Err(MembershipError::IdExists);
         }
         self.check_peer_urls(id, peer_urls)?;
-        let learners = self.nodes.len() - self.listed_voters.len();
-        if !as_voter && learners >= reach.rules.learners_max {
+        // A spare stays a learner for good, so it would keep every other learner out.
+        let counts = |id: &&u64| !self.listed_voters.contains(id) && !reach.survey.is_spare(**id);
+        if !as_voter && self.nodes.keys().filter(counts).count() >= reach.rules.learners_max {
             return Err(MembershipError::TooManyLearners);
         }
         let node =

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
-use raft_proto::peer::{HelloRequest, HelloResponse};
+use raft_proto::peer::{HelloRequest, HelloResponse, Inquiry};
 use store::MemberId;
 
 use crate::consensus::Core;
@@ -24,10 +24,12 @@ impl MemberSurvey {
     /// Queries every other member that this leader has heard from recently.
     pub(crate) async fn collect(core: &Core) -> Self {
         let lease = core.config.timing.lease();
+        let voters = Vec::from_iter(core.metrics.borrow_watched().membership_config.voter_ids());
         let requests = recently_heard_members(core, lease).into_iter().filter_map(|member| {
             let peer = core.peer(member, Lane::Requests)?;
-            let request =
-                HelloRequest { header: Some(core.identity.header_to(member)), inquiry: None };
+            // Only a report shows whether a learner is a spare.
+            let inquiry = (!voters.contains(&member.0)).then(Inquiry::default);
+            let request = HelloRequest { header: Some(core.identity.header_to(member)), inquiry };
             Some(async move {
                 let response = tokio::time::timeout(lease, peer.hello(request)).await;
                 Some((member.0, response.ok()?.ok()?))
@@ -44,6 +46,12 @@ impl MemberSurvey {
         let response = self.0.get(&member);
         let reported = response.map(|response| response.connected_ms.map(Duration::from_millis));
         reported.is_some_and(|connected| connected.is_none_or(|connected| connected >= time))
+    }
+
+    /// Returns whether `member` has no vote, and reports that it is a spare.
+    pub(crate) fn is_spare(&self, member: u64) -> bool {
+        let report = self.0.get(&member).and_then(|response| response.report.as_ref());
+        report.and_then(|report| report.health.as_ref()).is_some_and(|health| health.is_spare)
     }
 
     /// Returns whether `member` reports support for this state machine version.
