@@ -76,8 +76,16 @@ impl Bucket {
 
     /// Returns the path and the size of each file below a folder.
     pub(crate) fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
+        self.list_after(folder, "")
+    }
+
+    /// Returns the path and the size of each file below a folder whose path sorts after `after`.
+    pub(crate) fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>> {
         self.run("", async {
-            let files = self.store.list(Some(&folder.into()));
+            let files = match after {
+                "" => self.store.list(Some(&folder.into())),
+                _ => self.store.list_with_offset(Some(&folder.into()), &after.into()),
+            };
             files.map_ok(|file| (file.location.into(), file.size)).try_collect().await
         })
     }
