@@ -5,6 +5,7 @@
 //! Invariant: limits and quotas are sorted by the names of their rows. Must not know: how a client
 //! limit is enforced, or how a repair proceeds.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -16,8 +17,8 @@ use proto::key_range::prefix_end;
 use crate::engine::{Direction, Engine, Space};
 use crate::error::StorageError;
 
-const LIMITS: &[u8] = b"limit/";
-const QUOTAS: &[u8] = b"quota/";
+pub(crate) const LIMITS: &[u8] = b"limit/";
+pub(crate) const QUOTAS: &[u8] = b"quota/";
 pub(crate) const REPAIR_NAME: &[u8] = b"repair";
 pub(crate) const FOLLOW_NAME: &[u8] = b"follow";
 
@@ -39,6 +40,17 @@ impl Controls {
         })
     }
 
+    /// Returns the rows that snapshots and archives carry as records.
+    pub(crate) fn kept_rows(&self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        let limits =
+            self.limits.iter().map(|it| (limit_name(it.client.as_ref()), it.encode_to_vec()));
+        let quotas = self
+            .quotas
+            .iter()
+            .map(|it| (quota_name(&it.prefix), without_usage(it).encode_to_vec()));
+        limits.chain(quotas).collect()
+    }
+
     pub(crate) fn is_seeding(&self) -> bool {
         self.follow.phase() == Phase::Seeding
     }
@@ -51,6 +63,11 @@ pub(crate) fn limit_name(client: Option<&Client>) -> Vec<u8> {
 
 pub(crate) fn quota_name(prefix: &[u8]) -> Vec<u8> {
     [QUOTAS, prefix].concat()
+}
+
+/// Returns the setting of a quota. The usage follows from the keys, so an import measures it.
+pub(crate) fn without_usage(quota: &PrefixQuota) -> PrefixQuota {
+    PrefixQuota { used_bytes: 0, ..quota.clone() }
 }
 
 fn read_rows<T: Message + Default>(

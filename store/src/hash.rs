@@ -24,6 +24,7 @@ use crate::error::StorageError;
 use crate::format::layout::{first_name, read_name};
 use crate::format::summary::RowSummary;
 use crate::index::At;
+use crate::limits::IDENTITY_VERSION;
 use crate::root::Root;
 use crate::summaries::HistorySource;
 use crate::types::{Revision, RowRevision};
@@ -147,9 +148,16 @@ fn is_empty_at(root: &Root, revision: i64) -> bool {
 }
 
 /// A checksum over all that is replicated, from the rows: the history as `HashKV` sees it, leases,
-/// members, alarms, users and roles. What each member does in its own time does not count.
+/// members, alarms, users, roles, limits and quotas. What each member does in its own time does not
+/// count.
 pub(crate) fn hash_state(root: &Root, rows: &dyn EngineSnapshot) -> Result<u32, StorageError> {
-    Ok(append_other_state(root, hash_kv(root, rows, root.revision, root.compacted)?.hash))
+    let hash = append_other_state(root, hash_kv(root, rows, root.revision, root.compacted)?.hash);
+    // Compat: release 0.3.0 leaves the records out, and all members must return the same hash.
+    Ok(if root.state_machine_version < IDENTITY_VERSION {
+        hash
+    } else {
+        append_records(root, hash)
+    })
 }
 
 /// Does the same as [`hash_state`], without the members and their alarms.
@@ -158,7 +166,12 @@ pub(crate) fn hash_restorable(root: &Root, rows: &dyn EngineSnapshot) -> Result<
     let hashing = IncrementalHash::new(root, root.revision, root.compacted);
     let hash = IncrementalHash { kept_at: root.revision, ..hashing }.hash_all(root, rows)?.hash;
     let (alarms, members) = Default::default();
-    Ok(append_other_state(&Root { alarms, members, ..root.clone() }, hash))
+    Ok(append_records(root, append_other_state(&Root { alarms, members, ..root.clone() }, hash)))
+}
+
+fn append_records(root: &Root, crc: u32) -> u32 {
+    let rows = root.controls.kept_rows().into_iter().flat_map(<[_; 2]>::from);
+    rows.fold(crc, |crc, bytes| crc32c::crc32c_append(crc, &bytes))
 }
 
 fn append_other_state(root: &Root, mut crc: u32) -> u32 {

@@ -6,22 +6,28 @@
 //!
 //! Must not know: files, or the format that the rows come from.
 
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
+use proto::admin::{ClientLimit, PrefixQuota};
 use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
 
+use crate::controls::{limit_name, quota_name, without_usage};
 use crate::digest::DigestChain;
-use crate::engine::{Engine, Space, WriteBatch};
+use crate::engine::{Direction, Engine, Space, WriteBatch};
 use crate::error::StorageError;
 use crate::format::layout::{alarm_name, lease_name, read_name, role_name, user_name};
+use crate::format::meta_rows::{KeptRecord, MetaRow};
 use crate::format::records::{
     COMPACTION_NAME, CompactionRecord, LeaseRecord, MEMBERSHIP_NAME, MembershipRecord, STATE_NAME,
 };
 use crate::format::{codec, key_value};
 use crate::leases::LeaseInfo;
+use crate::limits::CONTROLS_VERSION;
 use crate::open;
 use crate::root::Root;
 use crate::store::{Store, StoreOptions};
@@ -52,6 +58,8 @@ pub struct Import {
     batch: WriteBatch,
     digest: DigestChain,
     newest: i64,
+    /// The quotas by row name. They are written when their usage is known.
+    quotas: BTreeMap<Vec<u8>, PrefixQuota>,
 }
 
 impl Import {
@@ -71,7 +79,8 @@ impl Import {
         root.applied = Some(applied);
         let mut digest = DigestChain::new(Digest::default(), applied);
         digest.membership(&membership);
-        let mut import = Self { engine, root, batch: WriteBatch::new(), digest, newest: 0 };
+        let (batch, quotas) = (WriteBatch::new(), BTreeMap::new());
+        let mut import = Self { engine, root, batch, digest, newest: 0, quotas };
         let LogId { term, index } = applied;
         let record = MembershipRecord { term, index, bytes: membership.to_vec() };
         import.batch.put(Space::Meta, MEMBERSHIP_NAME, codec::encode(&record));
@@ -130,10 +139,35 @@ impl Import {
         self.put(Space::Auth, &role_name(&role.name), role.encode_to_vec().into())
     }
 
+    /// Imports one of the [records](crate::ExportedHead::records) of an export.
+    ///
+    /// *Errors*: `Unsupported` for a record of a later release, and `Damaged` for a wrong value.
+    pub fn record(&mut self, name: &[u8], value: &[u8]) -> Result<(), StorageError> {
+        let problem = |what| format!("the record {} {what}", name.escape_ascii());
+        let damaged = || StorageError::Damaged(problem("is malformed"));
+        // A release without limits must not run beside a member that enforces them.
+        self.root.state_machine_version = self.root.state_machine_version.max(CONTROLS_VERSION);
+        match MetaRow::of(name).and_then(MetaRow::kept_record) {
+            Some(KeptRecord::Limit) => {
+                let limit = ClientLimit::decode(value).ok();
+                let limit = limit.filter(|it| limit_name(it.client.as_ref()) == name);
+                self.put(Space::Meta, name, limit.ok_or_else(damaged)?.encode_to_vec().into())
+            }
+            Some(KeptRecord::Quota) => {
+                let quota = PrefixQuota::decode(value).ok();
+                let quota = quota.filter(|it| quota_name(&it.prefix) == name);
+                self.quotas.insert(name.to_vec(), without_usage(&quota.ok_or_else(damaged)?));
+                Ok(())
+            }
+            None => Err(StorageError::Unsupported(problem("is unknown to this release"))),
+        }
+    }
+
     /// Writes the state row, flushes the engine, and opens the store to validate the import.
     ///
     /// *Errors*: the rows contradict each other or `head`.
     pub fn finish(mut self, head: ImportedHead) -> Result<Store, StorageError> {
+        self.write_quotas()?;
         let compacted = head.compacted.max(head.finished);
         if let Some(compacted) = compacted {
             self.root.compacted = compacted.0;
@@ -159,6 +193,32 @@ impl Import {
         self.engine.write(self.batch)?;
         self.engine.flush()?;
         Store::open(self.engine, StoreOptions::default())
+    }
+
+    /// Writes the quotas, with the usage of the imported keys.
+    fn write_quotas(&mut self) -> Result<(), StorageError> {
+        let quotas = std::mem::take(&mut self.quotas);
+        if quotas.is_empty() {
+            return Ok(());
+        }
+        self.write()?;
+        let mut sizes = BTreeMap::new();
+        self.engine.scan(Space::KeyValues, &[], None, Direction::Ascending, &mut |name, row| {
+            // Opening the store reports a row that cannot be read.
+            if let (Ok((_, tombstone)), Ok(kv)) = (read_name(name), key_value::read(row))
+                && quotas.values().any(|quota| kv.key.starts_with(&quota.prefix))
+            {
+                let bytes = if tombstone { 0 } else { kv.key.len() + kv.value.len() };
+                sizes.insert(kv.key.to_vec(), bytes as u64);
+            }
+            ControlFlow::Continue(())
+        })?;
+        quotas.into_iter().try_for_each(|(name, quota)| {
+            let keys = sizes.range(quota.prefix.to_vec()..);
+            let keys = keys.take_while(|(key, _)| key.starts_with(&quota.prefix));
+            let used_bytes = keys.map(|(_, bytes)| bytes).sum();
+            self.put(Space::Meta, &name, PrefixQuota { used_bytes, ..quota }.encode_to_vec().into())
+        })
     }
 
     fn put(&mut self, space: Space, name: &[u8], value: Bytes) -> Result<(), StorageError> {

@@ -104,6 +104,39 @@ async fn members_restored_by_etcdutl_start_as_one_cluster() {
     assert_eq!(members[0].ids().await.0, members[1].ids().await.0, "one cluster");
 }
 
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn limits_survive_a_restore_and_etcd_runs_on_the_same_snapshot() {
+    let peers = rig::peers_with(&["etcd", "etcdutl"]);
+    let (folder, member) = new_member("").await;
+    let file = folder.path().join("snapshot.db").display().to_string();
+    let ctl = async |member: &Server, line: &str| {
+        let (port, timeouts) = (member.port, long_timeouts());
+        let (code, output, error) =
+            run_line(&format!("ctl --endpoints 127.0.0.1:{port} {timeouts} {line}")).await;
+        assert_eq!(code, 0, "{line}: {error}");
+        output
+    };
+    member.put("/shop/a", "1").await;
+    ctl(&member, "limit block address 192.0.2.7").await;
+    ctl(&member, "limit set prefix /shop/ --bytes 20").await;
+    ctl(&member, &format!("snapshot save {file}")).await;
+    let limits = ctl(&member, "limit list").await;
+    assert!(limits.contains("192.0.2.7") && limits.contains("/shop/"), "{limits}");
+
+    let restore = async |tool: &Path, words: &[&str], name: &str| {
+        let spec = MemberSpec::single(&folder.path().join(name), free_ports());
+        let mut restore = command(tool, words);
+        let (code, text) = run_combined(restore.arg(&file).args(spec.restore_flags())).await;
+        assert_eq!(code, 0, "{text}");
+        spec
+    };
+    let own = restore(engram(), &["util", "snapshot", "restore"], "own").await;
+    assert_eq!(ctl(&own.start(engram()).await, "limit list").await, limits);
+    let upstream = restore(&peers.join("etcdutl"), &["snapshot", "restore"], "upstream").await;
+    assert_eq!(upstream.start(&etcd()).await.get("/shop/a").await.as_deref(), Some("1"));
+}
+
 /// Members may have different ends of the history, so the operator must choose the one that counts.
 #[tokio::test]
 #[ignore = "needs etcd"]

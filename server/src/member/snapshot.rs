@@ -69,6 +69,7 @@ fn contents(head: ExportedHead, members: Vec<StoredMember>, downgrade: Option<&s
         roles: head.auth.roles().cloned().collect(),
         members,
         removed_members: head.removed_members.iter().map(|id| id.0).collect(),
+        records: head.records,
     }
 }
 

@@ -9,6 +9,7 @@ use proto::archive::{AuthStatus, Lease};
 use super::EntryApplier;
 use crate::engine::{Operation, Space};
 use crate::format::layout::{AuthRow, read_auth_name, read_lease_name};
+use crate::format::meta_rows::MetaRow;
 
 /// The state before a command.
 pub(super) struct CommandStart {
@@ -57,7 +58,14 @@ impl EntryApplier {
                 ((AuthRow::User, name), None) => Kind::DeletedUser(name.to_owned()),
                 ((AuthRow::Role, name), None) => Kind::DeletedRole(name.to_owned()),
             },
-            _ => return None,
+            Space::Meta => {
+                MetaRow::of(name).expect("a restore has a decision for every row").kept_record()?;
+                return None;
+            }
+            // The events describe the keys.
+            Space::KeyValues => return None,
+            // A restored cluster has new members, to which no alarm applies.
+            Space::Members | Space::Alarms => return None,
         })
     }
 }

@@ -3,5 +3,6 @@
 pub(crate) mod codec;
 pub(crate) mod key_value;
 pub(crate) mod layout;
+pub(crate) mod meta_rows;
 pub(crate) mod records;
 pub(crate) mod summary;

@@ -4,6 +4,7 @@
 //! Invariant: the history rows and the head come from the same root, even while writes continue.
 //! The only rows that may be missing are rows that the root's own compaction removes.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use proto::archive::Position;
@@ -41,6 +42,8 @@ pub struct ExportedHead {
     pub removed_members: Vec<MemberId>,
     /// Users, roles and whether authentication is enabled.
     pub auth: AuthState,
+    /// The state that etcd does not have, in the form that [`crate::Import::record`] takes.
+    pub records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 /// A callback that receives the row name and value of each change. Returning an error aborts the
@@ -127,5 +130,6 @@ fn head(root: &Root) -> ExportedHead {
         members: root.members.values().cloned().collect(),
         removed_members: root.removed.iter().copied().collect(),
         auth: root.auth.clone(),
+        records: root.controls.kept_rows(),
     }
 }

@@ -15,6 +15,7 @@ use raft_proto::log::command::Request;
 use raft_proto::log::mirror::Part;
 use raft_proto::log::{KeptRows, Mirror, MirroredEvents, SourceRow};
 use store::engine::{Direction, Memory, Space, WriteBatch};
+use store::{Import, ImportedHead, LogId, Reader, StorageError};
 
 use crate::support::session::Session;
 
@@ -61,6 +62,24 @@ fn request() -> impl Strategy<Value = Request> {
     })
 }
 
+fn block(user: &str) -> Request {
+    let client = Some(Client { user: user.to_owned(), ..Client::default() });
+    change(Change::SetLimit(ClientLimit { client, blocked: true, ..ClientLimit::default() }))
+}
+
+fn new_import() -> Import {
+    Import::new(Arc::new(Memory::new()), LogId { term: 0, index: 1 }, Default::default())
+        .expect("memory works")
+}
+
+fn restore(original: &Reader) -> Reader {
+    let mut import = new_import();
+    let head = original.export(&mut |name, row| import.change(name, row)).expect("memory works");
+    head.leases.iter().for_each(|lease| import.lease(*lease).expect("memory works"));
+    head.records.iter().for_each(|(name, value)| import.record(name, value).expect("memory works"));
+    import.finish(ImportedHead::default()).expect("memory works").reader()
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 40, ..ProptestConfig::default() })]
 
@@ -84,6 +103,54 @@ proptest! {
                 prop_assert_eq!(sizes.iter().map(|it| it.live_bytes).sum::<u64>(), used_bytes);
             }
         }
+        prop_assert_eq!(restore(&session.reader()).quotas(), session.reader().quotas());
+    }
+}
+
+#[test]
+fn restore_keeps_limits_and_quotas_but_no_repair_or_source() {
+    let mut session = Session::new(Arc::new(Memory::new()));
+    let phase = Phase::Primary.into();
+    session.apply(vec![
+        Request::Follow(FollowState { sequence: 1, phase, ..FollowState::default() }),
+        Request::Repair(Repair { sequence: 1, ..Repair::default() }),
+        block("ann"),
+        quota("a", 100, false),
+        Request::Put(put("a1", 48)),
+    ]);
+    let (original, restored) = (session.reader(), restore(&session.reader()));
+    assert_eq!((restored.client_limits().len(), restored.quotas()[0].used_bytes), (1, 50));
+    assert_eq!(restored.client_limits(), original.client_limits());
+    assert_eq!(restored.hash_restorable().unwrap().1, original.hash_restorable().unwrap().1);
+    assert_eq!((restored.repair(), restored.follow_state().phase()), (None, Phase::None));
+    assert_eq!(restored.state_machine_version(), store::limits::CONTROLS_VERSION);
+}
+
+#[test]
+fn rehearsal_hashes_every_record_and_hash_does_once_no_older_member_is_left() {
+    for (version, is_in_hash) in [(3, false), (4, true)] {
+        let mut session = Session::new(Arc::new(Memory::new()));
+        let raise = raft_proto::log::StateMachineVersion { version };
+        session.apply(vec![Request::StateMachineVersion(raise)]);
+        let hashes = |of: Reader| (of.hash_restorable().unwrap().1, of.hash().unwrap());
+        for request in [block("ann"), quota("a", 1, false), quota("a", 2, false)] {
+            let before = hashes(session.reader());
+            session.apply(vec![request]);
+            let after = hashes(session.reader());
+            assert_eq!((before.0 != after.0, before.1 != after.1), (true, is_in_hash));
+        }
+    }
+}
+
+#[test]
+fn import_rejects_unknown_and_malformed_records() {
+    let error = |name: &str, value: &[u8]| new_import().record(name.as_bytes(), value).unwrap_err();
+    for name in ["later", "state", "follow"] {
+        assert!(matches!(error(name, b""), StorageError::Unsupported(_)), "{name}");
+    }
+    for (name, value) in [("limit/ ann", &b""[..]), ("quota/a", b"\x0a\x01b"), ("quota/", b"\xff")]
+    {
+        assert!(matches!(error(name, value), StorageError::Damaged(_)), "{name}");
     }
 }
 

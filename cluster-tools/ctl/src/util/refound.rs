@@ -7,6 +7,7 @@
 use std::path::Path;
 
 use bbolt::etcd::HistoryChange;
+use proto::admin::{LimitChangeRequest, PrefixQuota, limit_change_request};
 use raft::log::RealLogFiles;
 use raft::{InitialMember, RestorePlan};
 use raft_proto::log::{Batch, Command, CommandHeader, command};
@@ -92,6 +93,7 @@ impl Refounding<'_> {
 fn copy_state(state: &Reader, import: &mut Import) -> Result<ImportedHead, StorageError> {
     let head = state.export(&mut |name, row| import.change(name, row))?;
     head.leases.into_iter().try_for_each(|lease| import.lease(lease))?;
+    head.records.iter().try_for_each(|(name, value)| import.record(name, value))?;
     head.auth.users().try_for_each(|user| import.user(user))?;
     head.auth.roles().try_for_each(|role| import.role(role))?;
     let known = |revision: Revision| (revision.0 >= 0).then_some(revision);
@@ -111,11 +113,45 @@ fn apply_as_root(mut store: Store, writes: Vec<command::Request>) -> Result<(), 
         ..CommandHeader::default()
     });
     let command = |write| Command { header: header.clone(), request: Some(write) };
-    let commands = writes.into_iter().map(command).collect();
+    // A full quota must not reject these writes, so it only reports while they are applied.
+    let quotas = reader.quotas();
+    let set_quotas = |is_suspended: bool| {
+        quotas.iter().map(move |quota| {
+            let quota =
+                PrefixQuota { report_only: quota.report_only || is_suspended, ..quota.clone() };
+            let change = Some(limit_change_request::Change::SetQuota(quota));
+            command::Request::LimitChange(LimitChangeRequest { change })
+        })
+    };
+    let commands = set_quotas(true).chain(writes).chain(set_quotas(false)).map(command).collect();
     let batch = Batch { state_machine_version: reader.state_machine_version(), commands };
     let mut log_id = reader.applied();
     log_id.index += 1;
     store.apply(log_id, &batch, ResponseMode::Skip)?;
     store.flush()?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use prost::Message as _;
+    use proto::etcdserverpb::PutRequest;
+    use store::LogId;
+    use store::engine::Memory;
+
+    use super::*;
+
+    #[test]
+    fn full_quota_is_kept_but_rejects_no_write_of_a_new_cluster() {
+        let quota = PrefixQuota { prefix: "/".into(), max_bytes: 1, ..PrefixQuota::default() };
+        let applied = LogId { term: 0, index: 1 };
+        let mut import = Import::new(Arc::new(Memory::new()), applied, Default::default()).unwrap();
+        import.record(b"quota//", &quota.encode_to_vec()).unwrap();
+        let store = import.finish(ImportedHead::default()).unwrap();
+        let (reader, put) = (store.reader(), PutRequest { key: "/a".into(), ..Default::default() });
+        apply_as_root(store, vec![command::Request::Put(put)]).unwrap();
+        assert_eq!(*reader.quotas(), [PrefixQuota { used_bytes: 2, ..quota }]);
+    }
 }

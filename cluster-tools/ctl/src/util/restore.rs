@@ -1,10 +1,10 @@
 //! `util snapshot restore` and `util import`: create a member's data directory from etcd's database
 //! file.
 //!
-//! Invariants: every revision, version, lease, user and role is preserved; the files that a member
-//! needs to start are written last, so that an incomplete directory cannot start; members that are
-//! restored from the same file with the same initial cluster have identical state. Must not know:
-//! the rows of the state or the pages of the file.
+//! Invariants: every revision, version, lease, user, role and limit is preserved; the files that a
+//! member needs to start are written last, so that an incomplete directory cannot start; members
+//! that are restored from the same file with the same initial cluster have identical state. Must
+//! not know: the rows of the state or the pages of the file.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::{Path, PathBuf};
@@ -250,6 +250,7 @@ pub(super) fn import_leases_alarms_and_auth(
             remaining_ttl_s: lease.remaining_ttl_s,
         })?;
     }
+    contents.records.iter().try_for_each(|(name, value)| import.record(name, value))?;
     contents.alarms.iter().try_for_each(|alarm| import.alarm(alarm))?;
     contents.users.iter().try_for_each(|user| import.user(user))?;
     contents.roles.iter().try_for_each(|role| import.role(role))

@@ -68,6 +68,7 @@ fn contents() -> Contents {
         roles: vec![Role { name: "root".into(), key_permission: vec![permission] }],
         members: vec![member],
         removed_members: vec![10],
+        ..Contents::default()
     }
 }
 

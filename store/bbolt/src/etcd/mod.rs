@@ -12,12 +12,16 @@
 //! | `members`, `members_removed` | id in hexadecimal | JSON; `removed` |
 //! | `cluster` | `clusterVersion` | text |
 //!
+//! Engram adds the bucket `engram` if it has state that etcd lacks. etcd ignores that bucket.
+//!
 //! Invariant: reading and then writing a database preserves every entry that this module knows.
 
 mod read;
 mod stream;
 mod summary;
 mod write;
+
+use std::collections::BTreeMap;
 
 use proto::authpb::{Role, User};
 use proto::etcdserverpb::AlarmMember;
@@ -49,6 +53,8 @@ pub mod names {
     pub const MEMBERS_REMOVED: &str = "members_removed";
     /// The bucket with the cluster version.
     pub const CLUSTER: &str = "cluster";
+    /// The bucket with Engram's own records.
+    pub const ENGRAM: &str = "engram";
 
     pub(crate) const CONSISTENT_INDEX: &[u8] = b"consistent_index";
     pub(crate) const TERM: &[u8] = b"term";
@@ -124,6 +130,8 @@ pub struct Contents {
     pub members: Vec<EtcdMember>,
     /// The IDs of removed members, which are never reused.
     pub removed_members: Vec<u64>,
+    /// Engram's own records by name, such as client limits. They are opaque to this crate.
+    pub records: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 impl Contents {

@@ -91,6 +91,10 @@ pub fn contents<S: ByteSource>(database: &Database<S>) -> Result<Contents, Bbolt
         }
         Ok(())
     })?;
+    for_each_entry(database, names::ENGRAM, |key, value| {
+        contents.records.insert(key.to_vec(), value.to_vec());
+        Ok(())
+    })?;
     Ok(contents)
 }
 

@@ -49,6 +49,10 @@ impl Contents {
         bucket(names::MEMBERS, self.members.iter().map(member).collect())?;
         let removed = self.removed_members.iter().map(|id| (id_text(*id), b"removed".to_vec()));
         bucket(names::MEMBERS_REMOVED, removed.collect())?;
+        // Compat: `etcdutl snapshot status` hashes the name of every bucket, even of an empty one.
+        if !self.records.is_empty() {
+            bucket(names::ENGRAM, self.records.clone())?;
+        }
         bucket(names::CLUSTER, self.cluster_rows())
     }
 

@@ -118,6 +118,7 @@ fn sample() -> Contents {
         alarms: vec![AlarmMember { member_id: 7, alarm: 1 }],
         auth_enabled: true,
         auth_revision: 4,
+        records: [(b"limit/ ann".to_vec(), b"opaque".to_vec())].into(),
         users: vec![User { name: "root".into(), password: "hash".into(), ..Default::default() }],
         roles: vec![Role { name: "root".into(), ..Default::default() }],
         members: vec![
