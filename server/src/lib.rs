@@ -58,7 +58,7 @@ pub mod decisions {
     pub use crate::member::lease::succession::{
         Fence, may_rely_on_leader_lease, new_term_extension,
     };
-    pub use crate::member::upkeep::repair_plan::{
-        RejoinStep, RepairPlan, RepairView, has_lost_participant, plan_rejoin,
-    };
+    pub use crate::member::upkeep::observe::RepairView;
+    pub use crate::member::upkeep::request_plan::RepairPlan;
+    pub use crate::member::upkeep::voter_plan::VoterStep;
 }

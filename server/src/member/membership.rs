@@ -242,6 +242,7 @@ async fn remove(member: &Member, id: MemberId) -> Result<LogId, MemberChangeFail
             Err(error) => Err(error.etcd_error().into()),
         };
     }
+    super::upkeep::voters::cancel_replacement(member, id).await?;
     commit_change(member, change).await
 }
 

@@ -1,16 +1,20 @@
 //! Tests the conditions for a repair, spares, and leader priorities.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use engram_server::Member;
 use proto::admin::repair::State;
 use proto::etcdserverpb as pb;
+use proto::status::EtcdError;
 use raft::MemoryNetwork;
 use raft_proto::peer::repair_response::Result as Decision;
 use raft_proto::peer::{HelloRequest, Inquiry, RepairContacts, RepairRequest};
 
 use crate::paused::pass_ms;
-use crate::support::{self, FAST_TIMERS, eventually, peer_url};
+use crate::support::{self, FAST_TIMERS, TestMember, eventually, peer_url};
+
+const REPLACE: &str = "--replace-dead-after 3s";
 
 async fn start_members<const N: usize>(flags: [&str; N]) -> Vec<Arc<Member>> {
     let (network, mut members) = (MemoryNetwork::new(), Vec::new());
@@ -65,19 +69,24 @@ async fn repair_needs_damage_disk_space_and_a_healthy_quorum_of_the_same_history
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_repair_is_granted_at_a_time_and_none_after_it_has_timed_out() {
+async fn one_repair_is_granted_at_a_time_until_its_member_seems_dead() {
     let members = start_members([""; 5]).await;
     members[..2].iter().for_each(|member| member.reader().record_damage(String::new()));
     let (first, second) = (request_of(&members, 0), request_of(&members, 1));
     let grant = expect(&members, &first, "Granted").await;
     assert_eq!(expect(&members, &first, "Granted").await, grant);
     expect(&members, &second, "another repair is in progress").await;
-    // A repair may take 360 s. Each step skips five heartbeats, but is within the leader's lease.
-    for _ in 0..3000 {
-        tokio::time::advance(std::time::Duration::from_millis(120)).await;
-        pass_ms(1).await;
-    }
-    expect(&members, &second, "a repair has failed").await;
+    pass_ms(12_000).await;
+    assert_ne!(expect(&members, &second, "Granted").await, grant);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_repair_is_granted_after_a_repaired_member_needs_another() {
+    let members = start_members([""; 5]).await;
+    members[..2].iter().for_each(|member| member.reader().record_damage(String::new()));
+    let repeated = RepairRequest { is_repeated: true, ..request_of(&members, 0) };
+    expect(&members, &repeated, "a repair has failed").await;
+    expect(&members, &request_of(&members, 1), "a repair has failed").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,28 +105,75 @@ async fn leadership_moves_to_the_live_voter_with_the_highest_priority() {
     }
 }
 
+/// Starts three voters and a spare. The limit on learners is the default, which is 1.
+async fn start_with_spare(network: &MemoryNetwork) -> Vec<TestMember> {
+    let mut nodes = support::cluster_on(network, 3, REPLACE).await;
+    add_learner(network, &mut nodes, "--spare").await;
+    nodes
+}
+
+async fn add_learner(network: &MemoryNetwork, nodes: &mut Vec<TestMember>, flags: &str) {
+    let add = pb::MemberAddRequest { peer_urls: vec![peer_url(nodes.len())], is_learner: true };
+    let added = eventually("the learner", || async {
+        nodes[0].cluster().member_add(add.clone()).await.ok()
+    });
+    let id = added.await.into_inner().member.expect("the new member").id;
+    let flags = format!("{REPLACE} {flags}");
+    nodes.push(support::join_with(network, nodes.len() + 1, id, &flags).await);
+}
+
+fn members_of(nodes: &[TestMember]) -> Vec<Arc<Member>> {
+    nodes.iter().map(|node| Arc::clone(&node.member)).collect()
+}
+
+/// Returns whether exactly these members are listed as voters.
+fn lists_voters(members: &[Arc<Member>], expected: &[usize]) -> bool {
+    let listed = members[expected[0]].consensus().members().into_iter();
+    let listed = BTreeSet::from_iter(listed.filter(|it| !it.is_learner).map(|it| it.id.0));
+    listed == expected.iter().map(|at| members[*at].ids().member_id).collect()
+}
+
 #[tokio::test(start_paused = true)]
-async fn dead_voter_is_replaced_by_a_spare_and_not_by_another_learner() {
-    let (network, flags) = (MemoryNetwork::new(), "--replace-dead-after 3s --max-learners 2");
-    let mut nodes = support::cluster_on(&network, 3, flags).await;
-    for (at, more) in [(3, ""), (4, "--spare")] {
-        let add = pb::MemberAddRequest { peer_urls: vec![peer_url(at)], is_learner: true };
-        let added = eventually("the learner", || async {
-            nodes[0].cluster().member_add(add.clone()).await.ok()
-        });
-        let id = added.await.into_inner().member.unwrap().id;
-        nodes.push(support::join_with(&network, at + 1, id, &format!("{flags} {more}")).await);
-    }
-    nodes[0].member.kill().await;
-    let voters =
-        || nodes[1].member.consensus().members().iter().filter(|it| !it.is_learner).count();
-    let repair = eventually("the replacement", || async {
-        assert!(voters() >= 3);
-        nodes[1].member.reader().repair().filter(|repair| repair.state() == State::Done)
+async fn spare_leaves_the_place_for_a_learner_free_and_only_it_replaces_a_dead_voter() {
+    let network = MemoryNetwork::new();
+    let mut nodes = start_with_spare(&network).await;
+    add_learner(&network, &mut nodes, "").await;
+    let add = pb::MemberAddRequest { peer_urls: vec![peer_url(5)], is_learner: true };
+    let rejection = nodes[0].cluster().member_add(add).await.unwrap_err();
+    assert_eq!(rejection.message(), EtcdError::TooManyLearners.to_string());
+    let members = members_of(&nodes);
+    members[0].kill().await;
+    eventually("the replacement", || async {
+        assert!(members[1].consensus().members().iter().filter(|it| !it.is_learner).count() >= 3);
+        members[1].reader().repair().filter(|repair| repair.state() == State::Done)
     })
     .await;
-    assert_eq!([repair.old_id, repair.new_id], [0, 4].map(|at| nodes[at].member.ids().member_id));
-    assert_eq!(voters(), 3);
+    assert!(lists_voters(&members, &[1, 2, 3]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_dies_during_its_repair_is_replaced_by_the_spare() {
+    let nodes = start_with_spare(&MemoryNetwork::new()).await;
+    let members = members_of(&nodes);
+    members[0].reader().record_damage(String::new());
+    expect(&members, &request_of(&members, 0), "is replacing this member").await;
+    members[0].kill().await;
+    eventually("three voters", || async { lists_voters(&members, &[1, 2, 3]).then_some(()) }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn removal_of_a_member_whose_repair_has_begun_lowers_the_number_of_voters() {
+    let nodes = start_with_spare(&MemoryNetwork::new()).await;
+    let members = members_of(&nodes);
+    let leader = members.iter().position(|it| it.leadership().is_leader).unwrap();
+    let (damaged, other) = ((leader + 1) % 3, (leader + 2) % 3);
+    members[damaged].reader().record_damage(String::new());
+    expect(&members, &request_of(&members, damaged), "is replacing this member").await;
+    // The leader's own removal needs five heartbeats for its view, so this one comes first.
+    let remove = pb::MemberRemoveRequest { id: members[damaged].ids().member_id };
+    nodes[leader].cluster().member_remove(remove).await.unwrap();
+    pass_ms(6_000).await;
+    assert!(lists_voters(&members, &[leader, other]));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,14 +2,14 @@
 
 use proto::admin::Repair;
 use proto::admin::repair::State;
+use proto::status::EtcdError;
 use raft::ClusterMember;
 use raft_proto::peer::repair_response::Result as Decision;
 use raft_proto::peer::{RepairRequest, RepairResponse};
-use store::MemberId;
 
-use super::agreement::{Agreement, health_of};
+use super::observe::{RepairView, observe};
 use super::record;
-use super::repair_plan::{FAILED, IN_PROGRESS, RepairPlan, RepairView};
+use super::request_plan::{FAILED, IN_PROGRESS, RepairPlan};
 use crate::member::Member;
 use crate::member::error::ServeError;
 
@@ -24,32 +24,13 @@ pub(crate) async fn respond(leader: &Member, request: &RepairRequest) -> RepairR
 }
 
 async fn decide(leader: &Member, request: &RepairRequest) -> Result<Decision, ServeError> {
-    let agreement = Agreement::establish(leader).await;
-    leader.read_index().await?;
-    let known_to = |counts: &dyn Fn(u64) -> bool| {
-        let reports = agreement.reports.iter().filter(|(id, _)| counts(**id)).flat_map(|it| it.1);
-        let reported = reports.flat_map(|report| report.identities.clone());
-        Vec::from_iter(reported.chain(leader.consensus.known_identities()))
-    };
-    let is_healthy =
-        |id: &u64| health_of(&agreement.reports, *id).is_some_and(|it| it.damage.is_empty());
-    let view = RepairView {
-        cluster_id: leader.ids.cluster_id,
-        known: known_to(&|_| true),
-        trusted: known_to(&|id| leader.consensus.is_live(MemberId(id))),
-        healthy: agreement.reports.keys().copied().filter(is_healthy).collect(),
-        members: leader.consensus.members(),
-        latest: leader.reader.repair(),
-        // Order: this is read after the members, so that it covers them.
-        is_membership_applied: leader.consensus.membership_index() <= leader.reader.applied_index(),
-        repaired: leader.upkeep.repaired.lock().keys().copied().collect(),
-    };
+    let view = observe(leader).await?;
     let (old, has_failed) = match view.plan(request) {
         RepairPlan::Respond(decision) => return Ok(decision),
         RepairPlan::Begin(old) => (old, false),
         RepairPlan::Fail(old) => (old, true),
     };
-    let outcome = begin(leader, request, &agreement, old, view.latest, has_failed).await?;
+    let outcome = begin(leader, request, &view, old, has_failed).await?;
     Ok(Decision::Postponed(outcome.to_owned()))
 }
 
@@ -57,12 +38,12 @@ async fn decide(leader: &Member, request: &RepairRequest) -> Result<Decision, Se
 async fn begin(
     leader: &Member,
     request: &RepairRequest,
-    agreement: &Agreement,
+    view: &RepairView,
     old: ClusterMember,
-    latest: Option<Repair>,
     has_failed: bool,
 ) -> Result<&'static str, ServeError> {
-    let (sequence, reason) = (latest.map_or(0, |it| it.sequence), request.reason.clone());
+    let (sequence, reason) =
+        (view.latest.as_ref().map_or(0, |it| it.sequence), request.reason.clone());
     let ClusterMember { id, peer_urls, is_learner, .. } = old;
     let mut repair =
         Repair { sequence, old_id: id.0, peer_urls, is_learner, reason, ..Repair::default() };
@@ -81,7 +62,13 @@ async fn begin(
             format!("a second copy of the data needs {needed} MiB, and {available} MiB are free");
         return Err(ServeError::Precondition(text));
     }
-    repair.witnesses = agreement.witnesses(leader, id.0)?;
+    // A spare counts against the limit until it runs again, so it could not be added back.
+    let counts = |it: &&ClusterMember| it.is_learner && !view.spares.contains(&it.id.0);
+    let learners = view.members.iter().filter(counts).filter(|it| it.id != id).count();
+    if is_learner && learners >= leader.config.max_learners {
+        return Err(EtcdError::TooManyLearners.into());
+    }
+    repair.witnesses = view.witnesses(id.0)?;
     let (token, index) =
         (&leader.config.initial_cluster_token, leader.consensus.membership_index());
     repair.new_id = raft::added_member_id(&repair.peer_urls, token, index, leader.new_nonce()).0;

@@ -1,17 +1,19 @@
 //! The work with which a cluster looks after itself: repairs, spares and the placement of the
 //! leader (docs/adr/0028-repair-through-the-log.md).
 //!
-//! A damaged member asks with `request`. The leader decides with `repair_plan`, records the repair
-//! in `grant`, and carries it out in `replace`. `placement` moves the leadership.
+//! A damaged member sends a `request`. The leader decides with `request_plan`, and records the
+//! repair in `grant`. Its loop in `voters` carries out repairs and uses spares, as `voter_plan`
+//! decides. Both plans take the view from `observe`. `placement` moves the leadership.
 //!
 //! Invariant: a new leader needs only the replicated state to continue. Must not know: files.
 
-mod agreement;
 pub(crate) mod grant;
+pub(crate) mod observe;
 mod placement;
-pub(crate) mod repair_plan;
-mod replace;
 pub(crate) mod request;
+pub(crate) mod request_plan;
+pub(crate) mod voter_plan;
+pub(crate) mod voters;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -30,7 +32,6 @@ use super::Member;
 use super::error::ServeError;
 use super::tasks::every;
 use placement::{LeaderPlacement, SlowDiskDetector};
-use replace::Replacements;
 
 /// The interval at which a member compares its hash with the others, in election timeouts.
 const COMPARE_ELECTIONS: u32 = 30;
@@ -44,6 +45,8 @@ pub(crate) struct Upkeep {
     divergence: OnceLock<String>,
     /// The new IDs of recent repairs. A member that loses all its data cannot report its own.
     repaired: Mutex<BTreeMap<u64, Instant>>,
+    /// The time since which each silent member has not followed this leader.
+    silent_since: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl Member {
@@ -120,12 +123,12 @@ async fn lead(member: &Member) {
     let mut ticks = every(member.config.election_timeout);
     loop {
         // The observations start again with each term, so a new leader never acts at once.
-        let (mut replacements, mut placement) =
-            (Replacements::default(), LeaderPlacement::default());
+        member.upkeep.silent_since.lock().clear();
+        let (mut seen, mut placement) = ((0, Instant::now()), LeaderPlacement::default());
         let (leadership, mut logged_cause) = (member.leadership(), None);
         ticks.tick().await;
         while leadership.is_leader && member.leadership() == leadership {
-            let cause = replacements.step(member).await.err().map(|error| error.to_string());
+            let cause = voters::restore(member, &mut seen).await.err().map(|it| it.to_string());
             if cause.is_some() && cause != logged_cause {
                 tracing::info!(cause, "automatic repairs have to wait");
             }
@@ -171,8 +174,8 @@ async fn compare_hashes(member: &Member) {
         let Some(own) = member.health_report().hash else { continue };
         let reports = member.collect_reports(Inquiry::default()).await;
         let voters = super::membership::voter_ids(member).into_iter();
-        let hashes = Vec::from_iter(voters.map(|id| agreement::health_of(&reports, id)?.hash));
-        if agreement::is_outvoted(own, &hashes) {
+        let hashes = Vec::from_iter(voters.map(|id| observe::health_of(&reports, id)?.hash));
+        if observe::is_outvoted(own, &hashes) {
             let text = format!("the hash at revision {} differs from the majority's", own.revision);
             member.upkeep.divergence.get_or_init(|| text);
         }

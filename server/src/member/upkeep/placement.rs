@@ -9,7 +9,7 @@ use proto::admin::MemberHealth;
 use raft_proto::peer::Inquiry;
 use store::MemberId;
 
-use super::agreement::health_of;
+use super::observe::health_of;
 use crate::member::Member;
 use crate::member::membership::voter_ids;
 

@@ -1,11 +1,13 @@
 //! The repair of a member that has lost its data, as `server/src/member/upkeep` carries it out.
 
+use std::time::Duration;
+
 use proto::admin::Repair;
 use proto::admin::repair::State;
-use raft::ClusterMember;
+use raft::{ClusterMember, MemberChange};
 use raft_proto::peer::repair_response::Result as Decision;
 use raft_proto::peer::{KnownIdentity, RepairContacts, RepairRequest};
-use server::decisions::{RejoinStep, RepairPlan, RepairView, has_lost_participant, plan_rejoin};
+use server::decisions::{RepairPlan, RepairView, VoterStep};
 
 use super::cluster::{Action, Cluster, Event, Violation};
 use super::member::{
@@ -79,7 +81,8 @@ impl Cluster {
     }
 
     fn handle_request(&mut self, leader: usize, request: Request) -> Option<Decision> {
-        let (old, state) = match self.observe(leader)?.plan(&request.encode()) {
+        let view = self.observe(leader)?;
+        let (old, state) = match view.plan(&request.encode()) {
             RepairPlan::Respond(decision) => return Some(decision),
             RepairPlan::Begin(old) => (old, State::Running),
             RepairPlan::Fail(old) => (old, State::Failed),
@@ -98,23 +101,27 @@ impl Cluster {
             self.last_id += 1;
             self.old_request = Some(request);
             record.new_id = self.last_id;
-            record.witnesses = self.find_witnesses(leader, machine)?;
+            let (witnesses, nodes) =
+                (view.witnesses(old.id.0).ok()?, self.member(leader)?.log.nodes);
+            record.witnesses =
+                nodes.map(|it| Some(it?.id).filter(|id| witnesses.contains(&u64::from(*id))));
         }
         self.propose(leader, |log| log.repair = Some(record))?;
         Some(Decision::Postponed(String::new()))
     }
 
     fn observe(&self, leader: usize) -> Option<RepairView> {
-        let Member { log, applied, .. } = self.member(leader)?;
+        let Member { id, log, applied, .. } = self.member(leader)?;
+        let mut participants =
+            applied.repair.iter().flat_map(|it| it.witnesses.iter().flatten().chain([&it.new_id]));
         let mut view = RepairView {
             cluster_id: CLUSTER_ID,
-            known: Vec::new(),
-            trusted: Vec::new(),
-            healthy: Vec::new(),
+            leader_id: (*id).into(),
             members: list_members(log),
             latest: applied.repair.map(encode_record),
             is_membership_applied: log.nodes == applied.nodes,
-            repaired: Vec::new(),
+            has_lost_participant: participants.any(|id| applied.has_removed(*id)),
+            ..RepairView::default()
         };
         for (at, node) in log.nodes.iter().enumerate() {
             let peer = if at == leader { self.member(at) } else { self.reach(leader, at) };
@@ -124,6 +131,8 @@ impl Cluster {
             let identities = encode_marks(peer.open().known_marks());
             if self.follows(at, leader) {
                 view.trusted.extend(identities.clone());
+                view.sound.push(peer.id.into());
+                view.started.push(peer.id.into());
             }
             view.known.extend(identities);
             view.healthy.push(peer.id.into());
@@ -131,40 +140,26 @@ impl Cluster {
         Some(view)
     }
 
-    /// Returns the other voters that follow the leader, if they are a quorum and include it.
-    fn find_witnesses(&self, leader: usize, replaced: usize) -> Option<[Option<u8>; MACHINES]> {
-        let log = &self.member(leader)?.log;
-        let witnesses: [Option<u8>; MACHINES] = std::array::from_fn(|at| {
-            let node = log.nodes[at]?;
-            (node.votes && at != replaced && self.follows(at, leader)).then_some(node.id)
-        });
-        (leader != replaced && witnesses.iter().flatten().count() >= log.quorum())
-            .then_some(witnesses)
-    }
-
     pub(super) fn continue_repair(&mut self, leader: usize) -> Option<()> {
         let Member { term, applied, .. } = *self.member(leader)?;
         let record = applied.repair.filter(|it| it.state == State::Running)?;
-        let RepairRecord { machine, old_id, new_id, .. } = record;
-        let repair = encode_record(record);
-        let state = if has_lost_participant(&repair, |id| applied.has_removed(id.0)) {
-            State::Canceled
-        } else if applied.ids().any(|id| id == old_id) {
-            self.find_witnesses(leader, machine)?;
-            return self.propose(leader, |log| log.remove(machine));
-        } else {
-            match plan_rejoin(&repair, &list_members(&applied), self.follows(machine, leader)) {
-                RejoinStep::Add => return self.add(leader, machine, new_id),
-                RejoinStep::Wait => return None,
-                RejoinStep::Cancel => State::Canceled,
-                RejoinStep::Finish => {
-                    let votes = applied.nodes[machine].is_some_and(|node| node.votes);
-                    self.require(votes, Violation::WrongRepair);
-                    self.event = Some(Event::RepairFinishedInTerm(term));
-                    State::Done
-                }
+        let RepairRecord { machine, new_id, .. } = record;
+        let state = match self.observe(leader)?.next_step(Duration::ZERO).ok()? {
+            VoterStep::Wait => return None,
+            VoterStep::Change(MemberChange::Remove { .. }) => {
+                return self.propose(leader, |log| log.remove(machine));
             }
+            VoterStep::Change(MemberChange::AddVoter { .. }) => {
+                return self.add(leader, machine, new_id);
+            }
+            VoterStep::Change(other) => unreachable!("the model has no learners: {other:?}"),
+            VoterStep::Record(_, state) => state,
         };
+        if state == State::Done {
+            let votes = applied.nodes[machine].is_some_and(|node| node.votes);
+            self.require(votes, Violation::WrongRepair);
+            self.event = Some(Event::RepairFinishedInTerm(term));
+        }
         let ended = RepairRecord { state, ..record };
         self.propose(leader, |log| log.repair = Some(ended))
     }

@@ -1,4 +1,4 @@
-//! Decides on a request for a repair, and on the steps of a running repair. The code is pure.
+//! Decides on a request for a repair. It performs no I/O.
 //!
 //! Invariants: at most one repair runs at a time. A new ID is handed out only while no member has
 //! seen a data directory with it, so two directories never vote under one ID. A member from before
@@ -9,32 +9,12 @@ use proto::admin::repair::State;
 use raft::{ClusterMember, PeerUrl};
 use raft_proto::peer::repair_response::Result as Decision;
 use raft_proto::peer::{KnownIdentity, RepairContacts, RepairRequest};
-use store::MemberId;
+
+use super::observe::RepairView;
 
 const OTHER_HISTORY: &str = "the cluster or this member was restored or created again";
 pub(super) const FAILED: &str = "a repair has failed: see `engram ctl repair status`";
 pub(super) const IN_PROGRESS: &str = "the leader is replacing this member";
-
-/// The leader's view of the cluster when it decides on a request.
-pub struct RepairView {
-    /// The ID of the cluster.
-    pub cluster_id: u64,
-    /// The data directories that the leader or any responding member knows.
-    pub known: Vec<KnownIdentity>,
-    /// The data directories that the leader or its followers know. A member that responds without
-    /// following the leader may have another history itself.
-    pub trusted: Vec<KnownIdentity>,
-    /// The members that respond, and report no damage.
-    pub healthy: Vec<u64>,
-    /// The newest membership, committed or not.
-    pub members: Vec<ClusterMember>,
-    /// The record of the latest repair.
-    pub latest: Option<Repair>,
-    /// Whether the leader has applied the newest membership.
-    pub is_membership_applied: bool,
-    /// The new IDs of recent repairs.
-    pub repaired: Vec<u64>,
-}
 
 /// The leader's reaction to a request.
 pub enum RepairPlan {
@@ -44,18 +24,6 @@ pub enum RepairPlan {
     Begin(ClusterMember),
     /// The leader records a failure, because this member comes from a recent repair.
     Fail(ClusterMember),
-}
-
-/// The next step of a repair whose old member has been removed.
-pub enum RejoinStep {
-    /// The leader adds the member under its new ID.
-    Add,
-    /// The new member has not caught up yet.
-    Wait,
-    /// The repair is done.
-    Finish,
-    /// Another member has the peer URLs.
-    Cancel,
 }
 
 impl RepairView {
@@ -106,27 +74,14 @@ impl RepairView {
         match latest.as_ref().map(Repair::state) {
             Some(State::Failed) => postpone(FAILED),
             Some(State::Running) if follows_latest => RepairPlan::Fail(old),
-            Some(State::Running) => postpone("another repair is in progress"),
+            Some(State::Running) if !self.is_abandoned() => {
+                postpone("another repair is in progress")
+            }
             // An operator has reset this member's failure.
             Some(State::Canceled) if follows_latest => RepairPlan::Begin(old),
             _ if request.is_repeated || self.repaired.contains(&old.id.0) => RepairPlan::Fail(old),
             _ => RepairPlan::Begin(old),
         }
-    }
-}
-
-/// Returns whether a witness or the new member of a repair was removed, which cancels the repair.
-pub fn has_lost_participant(repair: &Repair, is_removed: impl Fn(MemberId) -> bool) -> bool {
-    repair.witnesses.iter().chain([&repair.new_id]).any(|id| is_removed(MemberId(*id)))
-}
-
-/// Returns the next step after the removal of the old member. `has_data` refers to the new member.
-pub fn plan_rejoin(repair: &Repair, members: &[ClusterMember], has_data: bool) -> RejoinStep {
-    match members.iter().find(|it| it.id.0 == repair.new_id) {
-        None if members.iter().any(|it| it.peer_urls == repair.peer_urls) => RejoinStep::Cancel,
-        None => RejoinStep::Add,
-        Some(new) if has_data && !new.is_pending => RejoinStep::Finish,
-        Some(_) => RejoinStep::Wait,
     }
 }
 
