@@ -1,14 +1,16 @@
 //! Damages or wipes the data of a minority while all other faults are injected.
 //!
 //! Invariants checked: an affected member with `--auto-repair` is repaired exactly once, and no
-//! other member is. A wiped member stops once the cluster reaches it. The usual checks show that no
-//! write is lost.
+//! other member is. A wiped member stops once the cluster reaches it. A member that dies during its
+//! repair blocks no other repair, and no spare stays idle while a voter is missing. The usual checks
+//! show that no write is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
+use proto::admin::Repair;
 use proto::admin::repair::State;
 use store::limits::IDENTITY_VERSION;
 use tokio::time::Instant;
@@ -16,6 +18,7 @@ use tokio::time::Instant;
 use crate::clock;
 use crate::cluster::SimCluster;
 use crate::features::Feature;
+use crate::network::member_at;
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::rare::RareState;
@@ -24,6 +27,8 @@ use crate::trial::corrupt_state;
 use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged, write_through};
 
 const REPAIRS_TIMEOUT: Duration = Duration::from_secs(120);
+/// The time for which a dead member's repair delays the next one, in election timeouts.
+const ABANDON_ELECTIONS: u32 = 60;
 /// The time after which the operator gives up a member that cannot rely on a repair.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -71,16 +76,39 @@ pub(crate) async fn damage(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         let member = if dice.chance(250) { voters[0] } else { *dice.pick(&voters) };
         if wipes {
             cluster.add_victim(member);
-            return wipe(cluster, plan, member, &mut dice).await;
+            wipe(cluster, plan, member, &mut dice).await;
+        } else {
+            cluster.damage(member);
+            if let Some(process) = cluster.process(member) {
+                process.reader().record_damage(DAMAGE.to_owned());
+            }
         }
-        cluster.damage(member);
-        if let Some(process) = cluster.process(member) {
-            process.reader().record_damage(DAMAGE.to_owned());
+        if dice.chance(400) {
+            die_in_repair(cluster, member, end, &mut dice).await;
         }
     };
     if destroys_data(cluster) {
         join_all((0..(plan.members / 2).max(1)).map(damage_one)).await;
     }
+}
+
+/// Switches a victim off for good at some point of its repair, if that begins before `end`.
+async fn die_in_repair(cluster: &SimCluster, member: usize, end: Instant, dice: &mut Dice) {
+    let old_id = cluster.victim_id(member).map(|id| id.0);
+    let is_own = |it: Repair| it.state() == State::Running && Some(it.old_id) == old_id;
+    let knows_repair = |other| cluster.process(other)?.reader().repair().map(is_own);
+    while !cluster.running().into_iter().any(|other| knows_repair(other) == Some(true)) {
+        if Instant::now() >= end {
+            return;
+        }
+        clock::pass(Duration::from_millis(50)).await;
+    }
+    let delay_max_ms = *dice.pick(&[0, 1_000, 4_000]);
+    clock::pass(dice.millis(0, delay_max_ms)).await;
+    cluster.roster.lock().unrepairable.insert(member);
+    cluster.close(member);
+    cluster.switch_off(member, dice).await;
+    cluster.world.reach(RareState::MemberDiedInRepair);
 }
 
 /// Damages the first voter that sends a snapshot within `span`. Returns whether there was one.
@@ -117,6 +145,7 @@ async fn wipe(cluster: &Arc<SimCluster>, plan: &SimPlan, member: usize, dice: &m
 /// Waits for the repairs that must succeed, and switches off the victims that are not repaired.
 pub(crate) async fn finish(cluster: &SimCluster) {
     let began = Instant::now();
+    let deadline = began + REPAIRS_TIMEOUT + cluster.election_timeout_max() * ABANDON_ELECTIONS;
     let victims = cluster.roster.lock().victims.clone();
     for (&member, &old_id) in &victims {
         let is_repaired = || cluster.id(member) != old_id;
@@ -124,8 +153,7 @@ pub(crate) async fn finish(cluster: &SimCluster) {
         let is_given_up =
             || !repairs || (!cluster.must_repair(member) && began.elapsed() > OPERATOR_TIMEOUT);
         let failure = format!("m{member} was not repaired");
-        eventually(cluster, began + REPAIRS_TIMEOUT, &failure, || is_repaired() || is_given_up())
-            .await;
+        eventually(cluster, deadline, &failure, || is_repaired() || is_given_up()).await;
         // The cluster does not call the address of a removed member.
         let is_removed =
             || cluster.committed_members().is_some_and(|all| all.iter().all(|it| it.id != old_id));
@@ -140,6 +168,27 @@ pub(crate) async fn finish(cluster: &SimCluster) {
         }
     }
     check_repair_counts(cluster);
+    let failure = "the spare did not take the place of a missing voter";
+    eventually(cluster, Instant::now() + REPAIRS_TIMEOUT, failure, || is_spare_settled(cluster))
+        .await;
+}
+
+/// Returns whether all wanted voters run and vote, or no spare is left to replace one.
+fn is_spare_settled(cluster: &SimCluster) -> bool {
+    let is_spare = |slot: &usize| cluster.config(*slot).upkeep.is_spare;
+    let Some(spare) = cluster.running().into_iter().find(is_spare) else { return true };
+    let Some(members) = cluster.committed_members() else { return false };
+    let voters = Vec::from_iter(members.iter().filter(|it| !it.is_learner));
+    let works = |it: &&raft::ClusterMember| {
+        !it.is_pending && cluster.process(member_at(&it.peer_urls[0])).is_some()
+    };
+    // An operator may want any number of voters, and may add voters that never start.
+    if cluster.world.has(Feature::Joins) && (0..cluster.size()).any(|it| cluster.is_unstarted(it)) {
+        return true;
+    }
+    let wanted = if cluster.world.has(Feature::Joins) { 1 } else { cluster.size() - 1 };
+    let is_idle = members.iter().any(|it| it.id == cluster.id(spare) && it.is_learner);
+    voters.len() >= wanted && (!is_idle || voters.iter().all(works))
 }
 
 /// Checks that only the victims have set their data aside, and each repaired victim once.
