@@ -218,6 +218,10 @@ impl PastState {
                     Kind::CompactedRevision(revision) => {
                         contents.scheduled_compaction = Some(revision)
                     }
+                    Kind::Record(it) => {
+                        contents.records.insert(it.name.into(), it.value.into());
+                    }
+                    Kind::DeletedRecord(name) => drop(contents.records.remove(&name[..])),
                 }
             }
         }
