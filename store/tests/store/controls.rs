@@ -8,6 +8,7 @@ use prost::Message as _;
 use proto::admin::follow_state::Phase;
 use proto::admin::limit_change_request::Change;
 use proto::admin::{Client, ClientLimit, FollowState, LimitChangeRequest, PrefixQuota, Repair};
+use proto::archive::effect::Kind;
 use proto::etcdserverpb::{self as pb, request_op};
 use proto::mvccpb::{Event, KeyValue};
 use proto::status::EtcdError;
@@ -139,6 +140,34 @@ fn rehearsal_hashes_every_record_and_hash_does_once_no_older_member_is_left() {
             let after = hashes(session.reader());
             assert_eq!((before.0 != after.0, before.1 != after.1), (true, is_in_hash));
         }
+    }
+}
+
+#[test]
+fn effects_describe_each_change_of_the_records_but_not_of_a_usage() {
+    let mut session = Session::new(Arc::new(Memory::new()));
+    let mut replayed = std::collections::BTreeMap::new();
+    let ann = Client { user: "ann".to_owned(), ..Client::default() };
+    for (request, count) in [
+        (block("ann"), 1),
+        (quota("a", 100, false), 1),
+        (Request::Put(put("a1", 48)), 0),
+        (quota("a", 100, true), 1),
+        (Request::Repair(Repair { sequence: 1, ..Repair::default() }), 0),
+        (change(Change::RemoveLimit(ann)), 1),
+        (change(Change::RemoveQuota("a".into())), 1),
+    ] {
+        let effects = session.apply(vec![request]).other_effects;
+        assert_eq!(effects.len(), count, "{effects:?}");
+        for (_, effect) in effects {
+            match effect {
+                Kind::Record(it) => replayed.insert(it.name.to_vec(), it.value.to_vec()),
+                Kind::DeletedRecord(name) => replayed.remove(&name[..]),
+                other => panic!("{other:?}"),
+            };
+        }
+        let head = session.reader().export(&mut |_, _| Ok::<_, StorageError>(())).unwrap();
+        assert_eq!(replayed, head.records);
     }
 }
 
