@@ -16,6 +16,10 @@ pub const IDENTITY_VERSION: u32 = 4;
 /// may have a fence index.
 pub const LEASE_FENCE_VERSION: u32 = 4;
 
+/// The state machine version that installs a seed in one step, records the source's settings and a
+/// successor, and slows writers.
+pub const SUCCESSION_VERSION: u32 = 4;
+
 /// The state machine version that has client limits, prefix quotas and repairs.
 pub const CONTROLS_VERSION: u32 = 3;
 

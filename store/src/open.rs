@@ -1,9 +1,9 @@
 //! Builds a root from an engine's rows. One ordered scan rebuilds the key index and the lease
 //! attachments.
 //!
-//! Invariants checked here: only an empty engine lacks the state row, no change is above the stored
-//! revision, row names agree with their values, and every lease that a live key refers to exists. A
-//! store that violates any of these is corrupt and fails to open.
+//! Invariants checked here: only an empty engine lacks the state row, only a seed's rows are above the
+//! stored revision, row names agree with their values, and every lease that a live key refers to
+//! exists. A store that violates any of these is corrupt and fails to open.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -18,7 +18,9 @@ use crate::controls::Controls;
 use crate::engine::{Checkpoint, Direction, Engine, Space};
 use crate::error::StorageError;
 use crate::format::codec;
-use crate::format::layout::{AuthRow, read_alarm_name, read_auth_name, read_lease_name, read_name};
+use crate::format::layout::{
+    AuthRow, first_name, read_alarm_name, read_auth_name, read_lease_name, read_name,
+};
 use crate::format::records::{
     COMPACTION_NAME, CompactionRecord, DOWNGRADE_NAME, LeaseRecord, MEMBERSHIP_NAME,
     MembershipRecord, REMOVED_NAME, RemovedRecord, STATE_NAME, SUMMARIES_NAME, StateRecord,
@@ -200,7 +202,9 @@ fn read_history(root: &mut Root) -> Result<(), StorageError> {
     let engine = root.engine.clone();
     let mut leased: Vec<(RowRevision, Bytes, LeaseId)> = Vec::new();
     let source = if root.is_summarized { HistorySource::Summaries } else { HistorySource::Rows };
-    source.scan(&*engine, &[], None, &mut |name, row| {
+    let staged = first_name(root.revision.saturating_add(1));
+    let end = root.controls.follow.has_staged_rows.then_some(&staged[..]);
+    source.scan(&*engine, &[], end, &mut |name, row| {
         let (at, tombstone) = read_name(name)?;
         let kv = row.kv;
         // Compat: a restore that raised the revision leaves an empty placeholder row at that

@@ -101,7 +101,8 @@ impl SummaryRebuild {
         batch.delete(Space::Meta, SUMMARIES_NAME);
         batch.delete_range(Space::Meta, SUMMARY_PREFIX, SUMMARIES_END);
         root.engine.write(batch)?;
-        Ok(Self { next: Vec::new(), end: root.revision.saturating_add(1) })
+        let last = if root.controls.follow.has_staged_rows { i64::MAX } else { root.revision };
+        Ok(Self { next: Vec::new(), end: last.saturating_add(1) })
     }
 
     /// Summarizes some more rows, and returns whether all rows have a summary.

@@ -1,4 +1,4 @@
-//! Gives a member that runs with `--follow` the same access to its source that `ctl` would have.
+//! Gives a member of a cluster with a source the same access to it that `ctl` would have.
 //!
 //! Certificates and the password are read for each new connection, so that they can be replaced.
 
@@ -12,6 +12,7 @@ use bbolt::etcd::HistoryChange;
 use bbolt::{BboltError, Database};
 use follow::{FollowError, SourceDialer, SourceSnapshot, StoreLink};
 use prost::Message as _;
+use proto::admin::FollowSource;
 use proto::archive::AuthStatus;
 use proto::etcdserverpb::SnapshotResponse;
 use proto::mvccpb::event::EventType;
@@ -25,53 +26,54 @@ use crate::ToolError;
 use crate::ctl::ScrapedMetrics;
 use crate::wire::{self, Credentials, DialOptions, Login, Wire, tls};
 
-const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(5);
 const SNAPSHOT_PART_TIMEOUT: Duration = Duration::from_secs(120);
 const ROWS_QUEUED_MAX: usize = 64;
 
-/// Returns the access to a source, or `None` without endpoints. Snapshots are kept in `scratch`.
+/// Returns the access to sources. Snapshots are kept in `scratch`.
 ///
-/// *Errors*: an endpoint or a file is unusable.
+/// *Errors*: an endpoint or a file of the member's own `source` is unusable.
 pub fn source_dialer(
-    endpoints: Vec<String>,
-    [cacert, cert, key]: [Option<PathBuf>; 3],
-    login: Option<(String, PathBuf)>,
+    source: Option<&FollowSource>,
     scratch: &Path,
-) -> Result<Option<Box<dyn SourceDialer>>, ToolError> {
-    if endpoints.is_empty() {
-        return Ok(None);
+) -> Result<Box<dyn SourceDialer>, ToolError> {
+    if let Some(source) = source {
+        let (dialing, _) = (dialing(source)?, login(source)?);
+        source.endpoints.iter().try_for_each(|endpoint| dialing.address(endpoint).map(drop))?;
     }
+    Ok(Box::new(RemoteSource { scratch: scratch.to_owned() }))
+}
+
+fn dialing(source: &FollowSource) -> Result<DialOptions, ToolError> {
+    let [cacert, cert, key] =
+        [&source.cacert, &source.cert, &source.key].map(|it| (!it.is_empty()).then(|| it.into()));
     let files = tls::Files { cacert, cert, key, ..tls::Files::default() };
-    let source = RemoteSource { endpoints, files, login, scratch: scratch.to_owned() };
-    let (dialing, _) = (source.dialing()?, source.login()?);
-    source.endpoints.iter().try_for_each(|endpoint| dialing.address(endpoint).map(drop))?;
-    Ok(Some(Box::new(source)))
+    let tls = files.has_any_file().then(|| files.config()).transpose()?;
+    Ok(DialOptions {
+        tls_by_default: tls.is_some(),
+        tls,
+        keepalive: Some((Duration::from_secs(10), Duration::from_secs(10))),
+        reconnects: false,
+        ..DialOptions::default()
+    })
+}
+
+fn login(source: &FollowSource) -> Result<Login, ToolError> {
+    let FollowSource { user, password_file, .. } = source;
+    if user.is_empty() {
+        return Ok(Login::Anonymous);
+    }
+    let text = std::fs::read_to_string(password_file)
+        .map_err(|error| ToolError::Usage(format!("cannot read {password_file}: {error}")))?;
+    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
+    Ok(Login::Password { user: user.clone(), password })
 }
 
 struct RemoteSource {
-    endpoints: Vec<String>,
-    files: tls::Files,
-    login: Option<(String, PathBuf)>,
     scratch: PathBuf,
 }
 
 impl RemoteSource {
-    fn dialing(&self) -> Result<DialOptions, ToolError> {
-        let tls = self.files.has_any_file().then(|| self.files.config()).transpose()?;
-        let keepalive = Some((Duration::from_secs(10), Duration::from_secs(10)));
-        Ok(DialOptions { tls_by_default: tls.is_some(), tls, keepalive, ..DialOptions::default() })
-    }
-
-    fn login(&self) -> Result<Login, ToolError> {
-        let Some((user, path)) = &self.login else { return Ok(Login::Anonymous) };
-        let text = std::fs::read_to_string(path).map_err(|error| {
-            ToolError::Usage(format!("cannot read {}: {error}", path.display()))
-        })?;
-        let password =
-            text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned();
-        Ok(Login::Password { user: user.clone(), password })
-    }
-
     async fn download(&self, link: &StoreLink) -> follow::Result<File> {
         let link = link.with_timeout(SNAPSHOT_PART_TIMEOUT);
         let mut parts = link
@@ -93,18 +95,14 @@ impl RemoteSource {
 
 #[tonic::async_trait]
 impl SourceDialer for RemoteSource {
-    fn endpoints(&self) -> &[String] {
-        &self.endpoints
-    }
-
     async fn connect(&self, endpoint: &str) -> std::io::Result<()> {
         let address = DialOptions::default().address(endpoint).map_err(std::io::Error::other)?;
         wire::open(&address, None).await.map(drop)
     }
 
-    async fn dial(&self, endpoint: &str) -> follow::Result<StoreLink> {
-        let channel = self.dialing()?.channel(endpoint).await?;
-        let credentials = Credentials::log_in(&self.login()?, &channel).await?;
+    async fn dial(&self, source: &FollowSource, endpoint: &str) -> follow::Result<StoreLink> {
+        let channel = dialing(source)?.channel(endpoint).await?;
+        let credentials = Credentials::log_in(&login(source)?, &channel).await?;
         Ok(StoreLink::new(Wire::new(channel, credentials)))
     }
 
@@ -118,10 +116,11 @@ impl SourceDialer for RemoteSource {
 
     async fn metrics(
         &self,
+        source: &FollowSource,
         endpoint: &str,
         wanted: [(&str, &str); 3],
     ) -> follow::Result<[BTreeMap<String, f64>; 3]> {
-        let page = wire::get(&self.dialing()?, endpoint, "/metrics", METRICS_TIMEOUT).await?;
+        let page = wire::get(&dialing(source)?, endpoint, "/metrics", PAGE_TIMEOUT).await?;
         let metrics = ScrapedMetrics::parse(&page.body);
         Ok(wanted.map(|(name, label)| {
             let mut sums = BTreeMap::new();
@@ -131,6 +130,16 @@ impl SourceDialer for RemoteSource {
             }
             sums
         }))
+    }
+
+    /// Compat: the root of the v2 keys exists whenever that API is enabled.
+    async fn has_v2_keys(&self, source: &FollowSource, endpoint: &str) -> follow::Result<bool> {
+        let page =
+            wire::get_if_present(&dialing(source)?, endpoint, "/v2/keys/", PAGE_TIMEOUT).await?;
+        let Some(page) = page else { return Ok(false) };
+        let root: serde_json::Value = serde_json::from_str(&page.body)
+            .map_err(|error| Status::unavailable(format!("{endpoint}/v2/keys: {error}")))?;
+        Ok(root["node"]["nodes"].as_array().is_some_and(|keys| !keys.is_empty()))
     }
 }
 

@@ -326,10 +326,8 @@ async fn start(
     let options = budget.rocks_options();
     let log_dir = config.wal_dir.clone().unwrap_or_else(|| data_dir.log());
     let scratch = data_dir.reset_snapshots_dir()?;
-    let source = config.follow.clone();
-    let dialer =
-        cluster_tools::source_dialer(source.endpoints, source.tls_files, source.login, &scratch)
-            .context("cannot use --follow")?;
+    let dialer = cluster_tools::source_dialer(config.follow.source.as_ref(), &scratch)
+        .context("cannot use --follow")?;
     let reserve = open_reserve(&data_dir.reserve(), config)?;
     let log_files = open_log_files(&log_dir)?;
     let wal_reserve = config.wal_dir.is_some().then(|| open_wal_reserve(&log_dir, config));

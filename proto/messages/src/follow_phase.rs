@@ -1,5 +1,6 @@
-//! The meaning of the phases of a cluster that has a source.
+//! The meaning of the phases and settings of a cluster that has a source.
 
+use crate::admin::FollowSource;
 use crate::admin::follow_state::Phase;
 
 impl Phase {
@@ -20,5 +21,12 @@ impl Phase {
             Self::Returning => Some(Self::Primary),
             _ => None,
         }
+    }
+}
+
+impl FollowSource {
+    /// Returns whether a member could log in to the source.
+    pub fn has_credentials(&self) -> bool {
+        !(self.user.is_empty() && self.cert.is_empty())
     }
 }

@@ -19,3 +19,5 @@ pub const AUTHORIZATION: &str = "authorization";
 pub const AUTHOR: &str = "engram-author-bin";
 /// The length at which an [`AUTHOR`] is cut.
 pub const AUTHOR_BYTES_MAX: usize = 512;
+/// The ID, in hexadecimal, of the cluster that replays a write into its former primary.
+pub const SUCCESSOR: &str = "engram-successor";

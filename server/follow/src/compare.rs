@@ -1,5 +1,7 @@
-//! Compares the histories of the two clusters, and repeats the source's compactions, on which the
+//! Compares the histories of the two clusters, and keeps their compactions equal, on which the
 //! hashes depend.
+//!
+//! Invariant: a primary takes over a compaction of the source only for a switch back.
 
 use std::sync::atomic::Ordering;
 
@@ -7,27 +9,50 @@ use prost::Message as _;
 use proto::etcdserverpb as pb;
 use proto::status::EtcdError;
 use raft_proto::log::command::Request;
-use store::{EventKind, EventLimits, Revision};
+use store::{EventKind, Revision};
 
 use crate::error::{FollowError, Result, reject, tolerate};
 use crate::follower::Follower;
-use crate::link::{SCAN_TIMEOUT, StoreLink, probe};
+use crate::link::{SCAN_TIMEOUT, StoreLink, count_all, probe};
 use crate::source::SourceMember;
 
+/// The number of revisions in which the check of a new connection looks for a put.
+const SEARCHED_REVISIONS_MAX: i64 = 64;
 /// How often a comparison is tried. A compaction in either cluster spoils it.
 const ATTEMPTS_MAX: usize = 20;
 /// Compat: etcd can return a wrong hash during a compaction, so one mismatch proves nothing.
 const MISMATCHES_MAX: usize = 3;
 
 impl Follower {
+    /// Checks that both clusters have the same number of keys at a revision, and the same last put
+    /// before it. A deletion alone proves little, because any store without the key agrees with it.
+    ///
+    /// *Errors*: `Compacted` if either cluster no longer has the revision.
+    pub(crate) async fn compare_history(&self, link: &StoreLink, revision: i64) -> Result {
+        self.compare_revision(link, revision).await?;
+        let count = count_all(revision);
+        if self.reader.range(&count)?.count != link.range(count).await?.count {
+            return Err(foreign_write(revision));
+        }
+        let ends_with_put = |revision: &i64| {
+            let events = self.events_at(*revision).ok().flatten();
+            events.is_some_and(|it| it.events.last().is_some_and(|it| it.kind == EventKind::Put))
+        };
+        match (revision - SEARCHED_REVISIONS_MAX..=revision).rev().find(ends_with_put) {
+            Some(put) if put < revision => {
+                tolerate(EtcdError::Compacted, self.compare_revision(link, put).await).map(drop)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that the last change of a revision is the same in both clusters.
     ///
     /// *Errors*: `Compacted` if either cluster no longer has the revision.
     pub(crate) async fn compare_revision(&self, link: &StoreLink, revision: i64) -> Result {
-        let limits = EventLimits { revisions_max: 1, bytes_max: 0 };
-        let own = self.reader.events(Revision(revision), Revision(revision), limits)?;
+        let own = self.events_at(revision)?;
         let Some(event) =
-            own.first().and_then(|it| it.events.last()).filter(|it| !it.key.is_empty())
+            own.as_ref().and_then(|it| it.events.last()).filter(|it| !it.key.is_empty())
         else {
             return link.range(probe(revision)).await.map(drop);
         };
@@ -39,11 +64,17 @@ impl Follower {
         }
     }
 
-    /// Finds the source's compacted revision by bisection, since no cheap call returns it.
+    /// Repeats the primary's compaction in the copy, once that has the revision. The source's
+    /// compacted revision is found by bisection, since no cheap call returns it.
     pub(crate) async fn copy_compaction(&self, link: &StoreLink, source_revision: i64) -> Result {
         let has = |revision| async move {
             tolerate(EtcdError::Compacted, link.range(probe(revision)).await).map(|it| it.is_some())
         };
+        if !self.phase().copies_source() {
+            let compacted = self.reader.compacted_revision().0;
+            let is_due = (2..=source_revision).contains(&compacted) && has(compacted - 1).await?;
+            return if is_due { link.compact(compacted).await } else { Ok(()) };
+        }
         let (mut gone, mut kept) =
             (self.reader.compacted_revision().0.max(1), source_revision.min(self.revision()));
         if gone >= kept || has(gone).await? {
@@ -67,14 +98,13 @@ impl Follower {
     /// Compares the copy with every voter of the source, because the member from which it came may
     /// differ from the others. The source had `source_revision` before this call.
     pub(crate) async fn compare_all_members(&self, source_revision: i64) -> Result {
-        for SourceMember { endpoint, link, header } in self.source()?.dial_members().await? {
-            self.check_cluster(header.cluster_id)?;
+        for SourceMember { endpoint, link, header } in self.dial_members().await? {
             // A member that lacks only the last revisions has the right hash at its own revision.
             let compared = match header.revision < source_revision {
                 true => {
                     reject(format!("it has revision {}, not {source_revision}", header.revision))
                 }
-                false => self.compare_hashes(&link).await,
+                false => self.compare_hashes(&link, true).await,
             };
             if let Err(error) = compared {
                 return reject(format!(
@@ -85,12 +115,14 @@ impl Follower {
         Ok(())
     }
 
-    /// Compares `HashKV` at the current revision of one member of the source.
-    pub(crate) async fn compare_hashes(&self, link: &StoreLink) -> Result {
+    /// Compares `HashKV` at the current revision of one member of the source. If that member is
+    /// compacted further than this cluster, nothing is compared unless `may_compact` is set.
+    pub(crate) async fn compare_hashes(&self, link: &StoreLink, may_compact: bool) -> Result {
         let link = link.with_timeout(SCAN_TIMEOUT);
         let mut mismatches = 0;
         for _ in 0..ATTEMPTS_MAX {
-            match tolerate(EtcdError::Compacted, self.compare_hashes_once(&link).await) {
+            let compared = self.compare_hashes_once(&link, may_compact).await;
+            match tolerate(EtcdError::Compacted, compared) {
                 Ok(Some(())) => return Ok(()),
                 Ok(None) => {}
                 Err(FollowError::Diverged(_)) if mismatches + 1 < MISMATCHES_MAX => mismatches += 1,
@@ -101,7 +133,7 @@ impl Follower {
         reject("the hashes cannot be compared, because the compacted revisions keep differing")
     }
 
-    async fn compare_hashes_once(&self, link: &StoreLink) -> Result {
+    async fn compare_hashes_once(&self, link: &StoreLink, may_compact: bool) -> Result {
         let theirs: pb::HashKvResponse = link.call("Maintenance/HashKV", ()).await?;
         // Compat: before etcd 3.6, only the header has the hashed revision.
         let revision = match theirs.hash_revision {
@@ -115,7 +147,11 @@ impl Follower {
                 revision - self.revision()
             ));
         }
-        self.compact(theirs.compact_revision).await?;
+        match self.reader.compacted_revision().0 {
+            own if own < theirs.compact_revision && !may_compact => return Ok(()),
+            own if own > theirs.compact_revision && own <= revision => link.compact(own).await?,
+            _ => self.compact(theirs.compact_revision).await?,
+        }
         // The compacted revision, if requested by its number, has the hash from before the
         // compaction.
         let own = self
@@ -126,7 +162,7 @@ impl Follower {
             return Err(EtcdError::Compacted.into());
         }
         // Compat: the hash of a store without keys depends on the progress of its compaction.
-        let count = pb::RangeRequest { range_end: vec![0].into(), ..probe(revision) };
+        let count = count_all(revision);
         if own.hash != theirs.hash
             && (self.reader.range(&count)?.count > 0 || link.range(count).await?.count > 0)
         {
@@ -137,6 +173,14 @@ impl Follower {
         }
         self.compared_revision.fetch_max(revision, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+impl StoreLink {
+    /// Compacts the other cluster, unless it is compacted that far already.
+    pub(crate) async fn compact(&self, revision: i64) -> Result {
+        let request = pb::CompactionRequest { revision, physical: false };
+        tolerate::<()>(EtcdError::Compacted, self.call("KV/Compact", request).await).map(drop)
     }
 }
 

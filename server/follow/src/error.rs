@@ -1,5 +1,7 @@
 //! The errors of this crate.
 
+use std::error::Error as _;
+
 use proto::status::EtcdError;
 use tonic::{Code, Status};
 
@@ -26,6 +28,12 @@ pub enum FollowError {
     Diverged(String),
 }
 
+/// The error with which a link rejects a call after its connection has ended. It opens no other
+/// connection, because another cluster may have the address by then.
+#[derive(Debug, thiserror::Error)]
+#[error("the connection was closed")]
+pub struct ConnectionClosed;
+
 impl FollowError {
     /// Returns the error as a client would get it from etcd, unless it is about the link itself.
     pub fn etcd_error(&self) -> Option<EtcdError> {
@@ -40,6 +48,12 @@ impl FollowError {
 
     pub(crate) fn is(&self, error: EtcdError) -> bool {
         self.etcd_error() == Some(error)
+    }
+
+    /// Returns whether a call had no effect, and may succeed on a new link.
+    pub(crate) fn needs_new_link(&self) -> bool {
+        matches!(self, Self::Source(status) if lacks_rights(status)
+            || status.source().is_some_and(|cause| cause.is::<ConnectionClosed>()))
     }
 
     /// Returns whether etcd or its gRPC server has rejected a request for its size.

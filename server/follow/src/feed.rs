@@ -38,13 +38,12 @@ impl Follower {
     /// Copies revisions until that fails. Starts from a snapshot if the source no longer has the
     /// next revision.
     pub(crate) async fn copy_revisions(&self, period: &FollowState) -> Result {
+        let state = self.state();
+        if state.has_staged_rows {
+            self.advance(&state, |_| ()).await?;
+        }
         let own = self.revision();
         let (link, newest) = self.current_link().await?;
-        if newest < own {
-            return Err(FollowError::Diverged(format!(
-                "the source has gone back from revision {own} to {newest}"
-            )));
-        }
         let needs_seed = self.phase() == Phase::Seeding
             || tolerate(EtcdError::Compacted, self.compare_revision(&link, own).await)?.is_none();
         // Compat: old releases omit the deletions of the compacted revision (etcd#18089), so the
@@ -79,14 +78,12 @@ impl Follower {
     }
 
     /// Commits whole revisions, except for those that the store already has.
-    pub(crate) async fn commit_events(&self, period: &FollowState, events: Vec<Event>) -> Result {
+    async fn commit_events(&self, period: &FollowState, events: Vec<Event>) -> Result {
         loop {
             let (own, state) = (self.revision(), self.state());
             let rest = &events[events.partition_point(|event| event_revision(event) <= own)..];
             let Some(first) = rest.first().map(event_revision) else { return Ok(()) };
-            let is_foreign_seed =
-                state.phase() == Phase::Seeding && state.sequence != period.sequence;
-            if is_foreign_seed || !is_same_period(period, &state) {
+            if state.has_staged_rows || !is_same_period(period, &state) {
                 return Err(EtcdError::FollowStateChanged.into());
             }
             let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -118,7 +115,15 @@ impl Follower {
 
 async fn open_watch(link: &StoreLink, start_revision: i64) -> Result<Streaming<pb::WatchResponse>> {
     let (key, range_end) = (vec![0].into(), vec![0].into());
-    let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+    // Compat: without fragments, etcd sends up to 1,000 old revisions in one message, which a slow
+    // link does not deliver before the watch counts as stalled.
+    let create = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision,
+        fragment: true,
+        ..Default::default()
+    };
     let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     // The watch continues after the end of the requests, and ends when the responses are dropped.
     link.open("Watch/Watch", futures::stream::iter([request])).await
@@ -130,6 +135,8 @@ async fn receive(
     sender: mpsc::UnboundedSender<Received>,
 ) {
     let memory = Arc::new(Semaphore::new(BUFFER_BYTES));
+    // The events of a revision that may continue in the next fragment.
+    let mut unfinished = Vec::new();
     let failure = loop {
         let response = match link.next(&mut responses).await {
             Ok(it) if it.compact_revision > 0 => {
@@ -139,13 +146,18 @@ async fn receive(
                 ));
             }
             Ok(it) if it.canceled => break Status::unavailable(it.cancel_reason).into(),
-            Ok(it) if it.events.is_empty() => continue,
+            Ok(it) if it.events.is_empty() && unfinished.is_empty() => continue,
             Ok(response) => response,
             Err(error) => break error,
         };
         let bytes = (response.encoded_len() + RESPONSE_OVERHEAD_BYTES).min(BUFFER_BYTES);
         let permit = Arc::clone(&memory).acquire_many_owned(bytes as u32).await;
-        drop(sender.send(Ok((response.events, permit.expect("the semaphore is never closed")))));
+        let mut events = std::mem::take(&mut unfinished);
+        events.extend(response.events);
+        if let Some(last) = events.last().filter(|_| response.fragment).map(event_revision) {
+            unfinished = events.split_off(events.partition_point(|it| event_revision(it) < last));
+        }
+        drop(sender.send(Ok((events, permit.expect("the semaphore is never closed")))));
     };
     drop(sender.send(Err(failure)));
 }

@@ -1,17 +1,34 @@
-//! The fence: a CORRUPT alarm in the source, under which no key changes and no lease ends.
+//! Keeps other writers out of the source. The fence is a CORRUPT alarm, under which no key changes
+//! and no lease ends. A source that is an Engram also records its successor, and then accepts only
+//! the successor's replay.
 //!
 //! Invariant: the alarm's member ID names this cluster and the sequence number of the switch. A
 //! delayed request therefore never lifts a later fence, or the fence of another cluster.
 
-use proto::admin::FollowState;
+use std::sync::atomic::Ordering;
+
+use proto::admin::follow_request::Action;
+use proto::admin::{FollowRequest, FollowResponse, FollowState};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmResponse, AlarmType, StatusResponse};
+use proto::status::EtcdError;
+use tonic::Code;
 
-use crate::error::{Result, reject};
-use crate::follower::Follower;
+use crate::compare::foreign_write;
+use crate::error::{FollowError, Result, reject};
+use crate::follower::{Follower, is_same_period};
+use crate::lag::FENCED;
 use crate::link::StoreLink;
 
+const FOLLOW_METHOD: &str = "/engram.admin.Admin/Follow";
 const SEQUENCE_BITS: u64 = (1 << 24) - 1;
+
+/// The alarms of the source, apart from this cluster's fences.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SourceAlarms {
+    pub(crate) is_fenced: bool,
+    pub(crate) is_full: bool,
+}
 
 impl StoreLink {
     pub(crate) async fn alarms(&self) -> Result<Vec<AlarmMember>> {
@@ -20,7 +37,7 @@ impl StoreLink {
 
     pub(crate) async fn check_not_fenced(&self) -> Result {
         match self.alarms().await?.iter().any(|it| it.alarm() == AlarmType::Corrupt) {
-            true => reject("the source has a CORRUPT alarm: it is damaged, or a move has left it"),
+            true => reject(FENCED),
             false => Ok(()),
         }
     }
@@ -29,6 +46,20 @@ impl StoreLink {
         let request =
             AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Corrupt.into() };
         self.call("Maintenance/Alarm", request).await
+    }
+
+    /// Returns the other cluster's part in moves, unless it cannot record a successor.
+    async fn follow_status(&self) -> Result<Option<FollowResponse>> {
+        if self.is_etcd.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        match self.call::<FollowResponse>(FOLLOW_METHOD, FollowRequest::default()).await {
+            Err(FollowError::Source(status)) if status.code() == Code::Unimplemented => {
+                self.is_etcd.store(true, Ordering::Relaxed);
+                Ok(None)
+            }
+            response => response.map(|it| it.records_successor.then_some(it)),
+        }
     }
 }
 
@@ -47,14 +78,66 @@ impl Follower {
         link.change_fence(AlarmAction::Activate, self.fence_id(state.sequence)).await
     }
 
-    /// Lifts the fences of the switches that ended before `state`.
-    pub(crate) async fn lift_old_fences(&self, link: &StoreLink, state: &FollowState) -> Result {
-        let old = self.fence_id(0)..self.fence_id(state.sequence);
+    /// Gives the source the role that it has in `state`, and lifts the fences of the switches that
+    /// ended before. Returns the link for this cluster's own writes.
+    ///
+    /// Order: the source knows its successor before the fence is lifted.
+    pub(crate) async fn settle_source(
+        &self,
+        link: &StoreLink,
+        state: &FollowState,
+    ) -> Result<StoreLink> {
+        let link = self.announce_primary(link, state).await?;
+        let mut found = SourceAlarms::default();
         for alarm in link.alarms().await? {
+            let old = self.fence_id(0)..self.fence_id(state.sequence);
             if old.contains(&alarm.member_id) && !state.keeps_fence {
                 link.change_fence(AlarmAction::Deactivate, alarm.member_id).await?;
             }
+            let is_own = alarm.member_id & !SEQUENCE_BITS == self.fence_id(0);
+            found.is_fenced |= alarm.alarm() == AlarmType::Corrupt && !is_own;
+            found.is_full |= alarm.alarm() == AlarmType::Nospace;
         }
-        Ok(())
+        *self.source_alarms.lock() = Some(found);
+        Ok(link)
+    }
+
+    /// Records in the source whether this cluster is its successor.
+    ///
+    /// Order: the source's sequence number is read before the period is confirmed, so a delayed
+    /// request fails once the source has recorded a later switch.
+    async fn announce_primary(&self, link: &StoreLink, period: &FollowState) -> Result<StoreLink> {
+        let status = if self.is_upgraded() { link.follow_status().await? } else { None };
+        let Some(FollowResponse { state: Some(theirs), revision, .. }) = status else {
+            return Ok(link.clone());
+        };
+        let (own_id, is_primary) = (self.settings.cluster_id, !period.phase().copies_source());
+        let successor_id = if is_primary { own_id } else { 0 };
+        if (theirs.successor_id == own_id) != is_primary {
+            if !is_same_period(period, &self.current_state().await?) {
+                return Err(EtcdError::FollowStateChanged.into());
+            }
+            // A forced promotion has raised the source's revision.
+            if is_primary && (revision > self.revision() || theirs.successor_id != 0) {
+                return Err(foreign_write(revision));
+            }
+            let (action, sequence) = (Action::SetSuccessor.into(), theirs.sequence);
+            let request = FollowRequest { action, force: false, successor_id, sequence };
+            link.call::<()>(FOLLOW_METHOD, request).await?;
+        }
+        let mut link = link.clone();
+        link.successor_id = successor_id;
+        Ok(link)
+    }
+
+    /// Serves the request of a cluster that follows this one.
+    pub(crate) async fn set_successor(&self, state: &FollowState, call: FollowRequest) -> Result {
+        if !self.is_upgraded() || !self.phase().is_writable() {
+            return reject("this cluster follows another one, or has a member of release 0.3.0");
+        }
+        if call.sequence != state.sequence {
+            return Err(EtcdError::FollowStateChanged.into());
+        }
+        self.advance(state, |next| next.successor_id = call.successor_id).await.map(drop)
     }
 }

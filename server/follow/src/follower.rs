@@ -1,22 +1,25 @@
 //! The state of one member's part in a move, and the changes of the replicated record.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proto::admin::FollowState;
 use proto::admin::follow_state::Phase;
+use proto::admin::{FollowSource, FollowState};
 use raft_proto::log::command::Request;
 use raft_proto::log::{Mirror, mirror};
-use store::{HashKv, Reader, Revision};
+use store::limits::SUCCESSION_VERSION;
+use store::{EventLimits, HashKv, Reader, Revision, RevisionEvents};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::backlog::Backlog;
 use crate::error::{FollowError, Result, reject};
-use crate::link::StoreLink;
-use crate::source::{SourceCluster, SourceDialer};
+use crate::fence::SourceAlarms;
+use crate::lag::LagMeter;
+use crate::source::{SourceConnection, SourceDialer};
 
 /// The member in which a [`Follower`] runs.
 #[tonic::async_trait]
@@ -33,23 +36,19 @@ pub trait LocalMember: Send + Sync {
     async fn read_index(&self) -> Result;
     /// Proposes a command, and waits until this member has applied it.
     async fn propose(&self, request: Request) -> Result;
-    /// Returns whether a new state of this size fits into the quota, and on the disk.
-    fn has_space_for(&self, state_bytes: u64) -> bool;
+    /// Returns whether a new state fits into the quota, and its new rows on the disks.
+    fn has_space_for(&self, state_bytes: u64, staged_bytes: u64) -> bool;
     /// Computes `HashKV`.
     async fn hash(&self, revision: Revision) -> Result<HashKv>;
 }
 
 /// The settings of a [`Follower`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct FollowerSettings {
     /// The ID of this cluster.
     pub cluster_id: u64,
-    /// Whether this member was started with a source.
-    pub has_source: bool,
-    /// Whether this member could log in to the source.
-    pub has_credentials: bool,
-    /// Whether this member forwards writes instead of rejecting them.
-    pub forwards_writes: bool,
+    /// The source that this member's flags name, if any.
+    pub source: Option<FollowSource>,
     /// The time between two comparisons of hashes.
     pub compare_interval: Duration,
     /// The unit of most timers.
@@ -58,58 +57,65 @@ pub struct FollowerSettings {
     pub request_timeout: Duration,
 }
 
-/// The distance between the two clusters, as one member has last seen it.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct FollowLag {
-    /// The number of revisions that the copy lacks.
-    pub revisions: u64,
-    /// The latest time for which the copy is known to be complete.
-    pub complete_at: Option<Instant>,
-}
-
 /// One member's part in following a source. It is idle in a cluster without one.
 pub struct Follower {
     pub(crate) settings: FollowerSettings,
     pub(crate) reader: Reader,
     pub(crate) member: Box<dyn LocalMember>,
-    source: OnceLock<SourceCluster>,
-    pub(crate) lag: Mutex<FollowLag>,
+    pub(crate) connection: SourceConnection,
+    pub(crate) meter: Mutex<LagMeter>,
+    pub(crate) backlog: Arc<Backlog>,
+    /// The time at which the next write may pass, while a switch back slows the writers.
+    pub(crate) next_write_at: Mutex<Option<Instant>>,
+    /// The source's alarms, once this member has read them as the leader.
+    pub(crate) source_alarms: Mutex<Option<SourceAlarms>>,
     /// The last error of each task of the leader that has not succeeded since.
     pub(crate) problems: Mutex<BTreeMap<&'static str, String>>,
     pub(crate) compared_revision: AtomicI64,
     /// Whether this member or an earlier leader may have replayed a revision without a response.
     pub(crate) replay_in_doubt: AtomicBool,
+    /// The last revision that this leader's replay has sent or found in the source, or 0.
+    pub(crate) replayed_revision: AtomicI64,
     /// The status at which the lists of users and roles were last found equal.
     pub(crate) users_listed_at: Mutex<proto::archive::AuthStatus>,
 }
 
 impl Follower {
-    /// Creates a follower that does nothing until [`Follower::run`] is called.
-    pub fn new(settings: FollowerSettings, reader: Reader, member: Box<dyn LocalMember>) -> Self {
-        let (source, lag, problems, compared_revision, users_listed_at) = Default::default();
+    /// Creates a follower that does nothing until [`Follower::run`] is called. The member must add
+    /// each applied batch to `backlog`.
+    pub fn new(
+        settings: FollowerSettings,
+        reader: Reader,
+        backlog: Arc<Backlog>,
+        member: Box<dyn LocalMember>,
+    ) -> Self {
         Self {
             settings,
             reader,
             member,
-            source,
-            lag,
-            problems,
-            compared_revision,
-            replay_in_doubt: AtomicBool::new(false),
-            users_listed_at,
+            backlog,
+            connection: SourceConnection::default(),
+            meter: Mutex::default(),
+            next_write_at: Mutex::default(),
+            source_alarms: Mutex::default(),
+            problems: Mutex::default(),
+            compared_revision: AtomicI64::default(),
+            replay_in_doubt: AtomicBool::default(),
+            replayed_revision: AtomicI64::default(),
+            users_listed_at: Mutex::default(),
         }
     }
 
-    /// Provides the access to the source.
+    /// Provides the access to other clusters.
     pub fn set_dialer(&self, dialer: Box<dyn SourceDialer>) {
-        self.source.get_or_init(|| SourceCluster::new(dialer, 2 * self.settings.election_timeout));
+        self.connection.dialer.get_or_init(|| dialer);
     }
 
     /// Returns the phase. A member with a source is seeding even before the leader has recorded
     /// that.
     pub fn phase(&self) -> Phase {
         match self.reader.follow_phase() {
-            Phase::None if self.settings.has_source => Phase::Seeding,
+            Phase::None if self.settings.source.is_some() => Phase::Seeding,
             phase => phase,
         }
     }
@@ -124,9 +130,12 @@ impl Follower {
         self.phase() == Phase::Seeding && self.state().source_cluster_id == 0
     }
 
-    /// Returns the distance between the two clusters.
-    pub fn lag(&self) -> FollowLag {
-        *self.lag.lock()
+    /// Returns whether this member forwards writes instead of rejecting them.
+    pub fn forwards_writes(&self) -> bool {
+        match &self.settings.source {
+            Some(source) => source.forwards_writes,
+            None => self.source().is_ok_and(|source| source.forwards_writes),
+        }
     }
 
     /// Rejects a source for a cluster that has data of its own.
@@ -134,13 +143,14 @@ impl Follower {
         let (revision, leases, auth) =
             (self.revision(), self.reader.leases().len(), self.reader.auth());
         let accounts = auth.users().count() + auth.roles().count();
-        if self.settings.has_source
-            && self.state().sequence == 0
+        if self.settings.source.is_some()
+            && self.reader.follow_phase() == Phase::None
             && (revision > 1 || leases + accounts > 0)
         {
             return reject(format!(
                 "--follow needs an empty cluster, but this one is at revision {revision}, with \
-                 {leases} leases and {accounts} users and roles; use a new --data-dir"
+                 {leases} leases and {accounts} users and roles. To keep this data, as after a \
+                 restore, remove --follow. To copy the source again, use a new --data-dir"
             ));
         }
         Ok(())
@@ -158,47 +168,24 @@ impl Follower {
         self.reader.revision().0
     }
 
-    pub(crate) fn source(&self) -> Result<&SourceCluster> {
-        self.source.get().map_or_else(|| reject("a member was started without --follow"), Ok)
+    /// Returns whether every member understands the commands and fields of release 0.4.0.
+    pub(crate) fn is_upgraded(&self) -> bool {
+        self.reader.state_machine_version() >= SUCCESSION_VERSION
     }
 
-    /// Returns a link to a member of the source that has applied all acknowledged writes, and its
-    /// revision.
-    pub(crate) async fn current_link(&self) -> Result<(StoreLink, i64)> {
-        let link = self.source()?.link().await?;
-        let header = link.header().await?;
-        self.check_cluster(header.cluster_id)?;
-        Ok((link.with_timeout(self.settings.request_timeout), header.revision))
-    }
-
-    pub(crate) async fn source_revision(&self) -> Result<i64> {
-        let header = self.source()?.header().await?;
-        self.check_cluster(header.cluster_id).map(|()| header.revision)
-    }
-
-    /// Does the same as [`Self::source_revision`], but rejects a primary that has lost revisions.
-    pub(crate) async fn checked_source_revision(&self) -> Result<i64> {
-        let (own, theirs) = (self.revision(), self.source_revision().await?);
-        if theirs < own && self.phase().copies_source() {
-            return Err(tonic::Status::unavailable("it is behind this cluster").into());
+    /// Returns the changes of a revision, or `None` if it has none.
+    ///
+    /// *Errors*: `Compacted` if neither the history nor the backlog has the revision.
+    pub(crate) fn events_at(&self, revision: i64) -> Result<Option<RevisionEvents>> {
+        if let Some(events) = self.backlog.get(revision) {
+            return Ok(Some(events));
         }
-        Ok(theirs)
+        let limits = EventLimits { revisions_max: 1, bytes_max: 0 };
+        Ok(self.reader.events(Revision(revision), Revision(revision), limits)?.pop())
     }
 
-    pub(crate) fn check_cluster(&self, found: u64) -> Result {
-        match self.state().source_cluster_id {
-            _ if found == self.settings.cluster_id => reject(format!(
-                "the source has this cluster's own ID {found:x}; check --follow, or create this \
-                 cluster with another --initial-cluster-token"
-            )),
-            known if known != 0 && known != found => {
-                reject(format!("--follow names the cluster {found:x}, but the source is {known:x}"))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Commits the state that follows `from`, unless another change came first.
+    /// Commits the state that follows `from`, unless another change came first. This also ends an
+    /// unfinished seed, and the slowing of writers.
     pub(crate) async fn advance(
         &self,
         from: &FollowState,
@@ -207,6 +194,8 @@ impl Follower {
         let mut next = FollowState {
             sequence: from.sequence + 1,
             report: self.state().report,
+            has_staged_rows: false,
+            write_interval_us: 0,
             ..from.clone()
         };
         change(&mut next);
@@ -249,6 +238,12 @@ async fn wait_for<T>(mut changes: watch::Receiver<T>, holds: impl Fn() -> bool) 
 /// between them.
 pub(crate) fn is_same_period(one: &FollowState, other: &FollowState) -> bool {
     (one.epoch, one.phase().copies_source()) == (other.epoch, other.phase().copies_source())
+}
+
+pub(crate) fn end_move(state: &mut FollowState) {
+    state.set_phase(Phase::Finished);
+    state.alarm.clear();
+    state.epoch += 1;
 }
 
 pub(crate) fn check_no_alarm(state: &FollowState) -> Result {

@@ -2,7 +2,8 @@
 //!
 //! Invariants: a call is forwarded only after a read index has confirmed the phase. A write is sent
 //! again only if the source has rejected it. It is acknowledged only when this member has its
-//! revision, and only if the epoch has not changed.
+//! revision, and only if the epoch has not changed. On a primary, only a change of users involves
+//! the source, and it succeeds without the source too.
 
 use std::time::Duration;
 
@@ -11,14 +12,17 @@ use proto::admin::FollowState;
 use proto::admin::follow_state::Phase;
 use proto::etcdserverpb as pb;
 use proto::spliced;
-use proto::status::EtcdError;
+use proto::status::{Code, EtcdError};
 use raft_proto::log::command::Request;
 use store::{LeaseId, Response, Revision};
 use tokio::time::{sleep, timeout};
 
 use crate::error::{FollowError, Result, reject};
 use crate::follower::{Follower, check_no_alarm};
+use crate::lag::check_source_is_primary;
 use crate::link::StoreLink;
+use crate::replay::FENCE_TIMEOUTS;
+use crate::source::CALL_TIMEOUTS;
 
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -77,9 +81,9 @@ impl Follower {
         if !state.phase().copies_source() {
             return Ok(());
         }
-        check_no_alarm(&state)?;
+        check_source_is_primary(&state)?;
         let copied = self.retry(|| async {
-            let goal = self.checked_source_revision().await?;
+            let goal = self.source_revision().await?;
             self.until(|| self.revision() >= goal).await;
             Ok(())
         });
@@ -117,7 +121,7 @@ impl Follower {
 
     fn check_forwards(&self, state: &FollowState) -> Result {
         match state.phase().copies_source() {
-            true if !self.settings.forwards_writes => Err(EtcdError::NotPrimary.into()),
+            true if !self.forwards_writes() => Err(EtcdError::NotPrimary.into()),
             true => check_no_alarm(state),
             false => Ok(()),
         }
@@ -128,7 +132,7 @@ impl Follower {
         let is_data = WriteKind::of(request) == WriteKind::Data;
         // The state machine rejects the write if this member's phase is outdated.
         if is_data && self.phase().is_writable() {
-            return Ok(ForwardOutcome::NotSent);
+            return self.pace_write().await.map(|()| ForwardOutcome::NotSent);
         }
         let attempts = self.retry(|| async {
             loop {
@@ -156,45 +160,86 @@ impl Follower {
         request: &Request,
         is_data: bool,
     ) -> Result<Option<Result<ForwardOutcome>>> {
-        let is_local = |state: &FollowState| {
-            state.phase() == Phase::Finished
-                || state.phase().is_writable() && (is_data || !state.alarm.is_empty())
-        };
         let state = self.settled_state().await?;
         self.check_forwards(&state)?;
-        if is_local(&state) {
+        let is_compaction = matches!(request, Request::Compaction(_));
+        if state.phase().is_writable()
+            && (is_data
+                || is_compaction
+                || state.phase() == Phase::Finished
+                || !state.alarm.is_empty())
+        {
             return Ok(Some(Ok(ForwardOutcome::NotSent)));
         }
-        // Order: this read finds a dead link, or another cluster at the address, while nothing has
-        // been sent.
-        let source_revision = self.checked_source_revision().await?;
         match request {
-            Request::Compaction(it) if it.revision > source_revision.max(self.revision()) => {
-                return Err(EtcdError::FutureRevision.into());
-            }
-            // Neither cluster may drop revisions that the other still lacks.
-            Request::Compaction(it) if it.revision > source_revision.min(self.revision()) => {
-                return Err(tonic::Status::unavailable("the copy still lacks that revision").into());
-            }
-            Request::AuthEnable(_) if !self.settings.has_credentials => {
+            Request::AuthEnable(_) if self.source().is_ok_and(|it| !it.has_credentials()) => {
                 return reject(
                     "this would lock the members out of the source; give them --follow-user first",
                 );
             }
+            _ if state.phase().is_writable() => {
+                return Ok(Some(self.share_user_change(&state, request).await));
+            }
+            // The source must not drop revisions that this member still lacks.
+            Request::Compaction(it) if it.revision > self.revision() => {
+                return Err(match it.revision > self.source_revision().await? {
+                    true => EtcdError::FutureRevision.into(),
+                    false => {
+                        tonic::Status::unavailable("the copy still lacks that revision").into()
+                    }
+                });
+            }
             _ => {}
         }
-        let link = self.source()?.link().await?.with_timeout(self.settings.request_timeout);
+        let link = self.link().await?.with_timeout(self.settings.request_timeout);
         if self.state().sequence != state.sequence {
             return Ok(None);
         }
         Ok(match send(&link, request.clone()).await {
-            Err(error) if error.is(EtcdError::Corrupt) => None,
-            result if is_data => Some(self.confirm(&state, result).await),
-            Err(error) if error.is(EtcdError::Compacted) && state.phase().is_writable() => {
-                Some(Ok(ForwardOutcome::NotSent))
+            Err(error) if error.needs_new_link() => return Err(error),
+            Err(error) if error.is(EtcdError::Corrupt) || error.is(EtcdError::FormerPrimary) => {
+                None
             }
+            result if is_data => Some(self.confirm(&state, result).await),
             result => Some(result),
         })
+    }
+
+    /// Sends a primary's change of users to the source, because no later call could give it the
+    /// password. If the source does not confirm the change soon, the cluster gives up the way back.
+    async fn share_user_change(
+        &self,
+        state: &FollowState,
+        request: &Request,
+    ) -> Result<ForwardOutcome> {
+        let attempts = async {
+            loop {
+                if let Ok(link) = self.link().await {
+                    match send(&link, request.clone()).await {
+                        Err(error) if error.needs_new_link() || error.is(EtcdError::Corrupt) => {}
+                        result => return result,
+                    }
+                }
+                sleep(5 * RETRY_DELAY).await;
+            }
+        };
+        let timeouts = CALL_TIMEOUTS + if state.keeps_fence { FENCE_TIMEOUTS } else { 0 };
+        let limit = timeouts * self.settings.election_timeout;
+        match timeout(limit.min(self.settings.request_timeout * 3 / 4), attempts).await {
+            Ok(Err(error @ FollowError::Source(_))) if is_verdict(&error) => return Err(error),
+            Ok(Err(FollowError::Source(_))) | Err(_) => {}
+            Ok(result) => return result,
+        }
+        let now = self.state();
+        if matches!(now.phase(), Phase::Primary | Phase::Returning) {
+            let alarm = "the source has not confirmed a change of users or roles".to_owned();
+            drop(self.raise_alarm(&now, alarm).await);
+        }
+        let now = self.state();
+        match now.phase() == Phase::Finished || now.phase().is_writable() && !now.alarm.is_empty() {
+            true => Ok(ForwardOutcome::NotSent),
+            false => Err(EtcdError::Timeout.into()),
+        }
     }
 
     async fn confirm(
@@ -233,7 +278,7 @@ impl Follower {
                     if method == "Lease/LeaseKeepAlive" {
                         self.check_forwards(&state)?;
                     }
-                    let response = self.source()?.link().await?.call(method, request).await;
+                    let response = self.link().await?.call(method, request).await;
                     self.member.read_index().await.and(response)
                 };
                 let has_changed = |now: &FollowState| now.phase_sequence != state.phase_sequence;
@@ -246,6 +291,12 @@ impl Follower {
         })
         .await
     }
+}
+
+/// Returns whether an error is about the request itself, so that this cluster would return it too.
+fn is_verdict(error: &FollowError) -> bool {
+    let code = error.etcd_error().map(EtcdError::code);
+    matches!(code, Some(Code::InvalidArgument | Code::FailedPrecondition))
 }
 
 async fn send(link: &StoreLink, request: Request) -> Result<ForwardOutcome> {

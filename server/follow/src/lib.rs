@@ -3,27 +3,31 @@
 //!
 //! | who | modules |
 //! |---|---|
-//! | every member | `front` forwards the calls of its clients |
+//! | every member | `front` forwards its clients' calls, and `lag` tells whether it is current |
 //! | the leader, in `tasks` | `seed` and `feed` copy the source, and `replay` writes back to it |
-//! | the member that an operator calls | `switch`, after the checks in `other_clients` |
+//! | the member that an operator calls | `switch` and `promote` |
 //!
-//! `leases`, `users` and `compare` handle the state that no watch event shows. `snapshot` checks a
-//! snapshot before it replaces a copy.
+//! `source` verifies each connection. `leases`, `users` and `compare` handle the state that no watch
+//! event shows, and `fence` keeps other writers out of the source.
 //!
 //! Invariant: every command names the sequence number of the [`proto::admin::FollowState`] for
 //! which it was made, so a delayed task has no effect on this cluster.
 //!
 //! Must not know: sockets, files or Raft. The simulation replaces the [`SourceDialer`].
 
+mod approach;
+mod backlog;
 mod compare;
 mod error;
 mod feed;
 mod fence;
 mod follower;
 mod front;
+mod lag;
 mod leases;
 mod link;
 mod other_clients;
+mod promote;
 mod replay;
 mod revision;
 mod seed;
@@ -33,9 +37,11 @@ mod switch;
 mod tasks;
 mod users;
 
-pub use error::{FollowError, Result};
-pub use follower::{FollowLag, Follower, FollowerSettings, LocalMember};
+pub use backlog::Backlog;
+pub use error::{ConnectionClosed, FollowError, Result};
+pub use follower::{Follower, FollowerSettings, LocalMember};
 pub use front::{ForwardOutcome, WriteKind};
+pub use lag::FollowLag;
 pub use leases::LeaseRenewer;
 pub use link::StoreLink;
 pub use snapshot::SourceSnapshot;

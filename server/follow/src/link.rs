@@ -1,6 +1,7 @@
 //! A connection to one member of another cluster.
 //!
-//! Invariant: a link never changes its member, so a local read after a linearizable one is current.
+//! Invariant: a link to a source has one connection, so it never changes its member. A local read
+//! after a linearizable one is therefore current, and a verified link stays verified.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,7 @@ use std::time::Duration;
 use futures::Stream;
 use http::uri::PathAndQuery;
 use prost::Message;
-use proto::etcdserverpb as pb;
+use proto::{etcdserverpb as pb, metadata};
 use services::codec::FittedCodec;
 use tonic::body::Body;
 use tonic::client::Grpc;
@@ -18,7 +19,7 @@ use tonic::{Code, Request, Status, Streaming};
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, Service, ServiceExt as _};
 
-use crate::error::{Result, lacks_rights};
+use crate::error::{ConnectionClosed, Result, lacks_rights};
 
 /// The API version that a link declares. It tells its calls from others in the source's metrics.
 pub(crate) const CLIENT_LABEL: &str = "engram-follower";
@@ -31,6 +32,10 @@ pub struct StoreLink {
     service: BoxCloneSyncService<http::Request<Body>, http::Response<Body>, Status>,
     timeout: Duration,
     is_broken: Arc<AtomicBool>,
+    /// Whether the member has shown that it lacks Engram's Admin service.
+    pub(crate) is_etcd: Arc<AtomicBool>,
+    /// The cluster that the calls name as the successor of the other cluster, or 0.
+    pub(crate) successor_id: u64,
 }
 
 impl StoreLink {
@@ -50,6 +55,8 @@ impl StoreLink {
             service: BoxCloneSyncService::new(service),
             timeout: SCAN_TIMEOUT,
             is_broken: Arc::default(),
+            is_etcd: Arc::default(),
+            successor_id: 0,
         }
     }
 
@@ -64,7 +71,12 @@ impl StoreLink {
         self.is_broken.load(Ordering::Relaxed)
     }
 
-    /// Calls a unary method of etcd, such as `KV/Put`.
+    /// Takes the link out of use.
+    pub(crate) fn close(&self) {
+        self.is_broken.store(true, Ordering::Relaxed);
+    }
+
+    /// Calls a unary method of etcd, such as `KV/Put`, or the method at an absolute path.
     pub(crate) async fn call<R: Message + Default + 'static>(
         &self,
         method: &str,
@@ -84,14 +96,21 @@ impl StoreLink {
         requests: impl Stream<Item = Q> + Send + 'static,
     ) -> Result<Streaming<R>> {
         let mut request = Request::new(requests);
-        request
-            .metadata_mut()
-            .insert(proto::metadata::CLIENT_API_VERSION, MetadataValue::from_static(CLIENT_LABEL));
-        let path = PathAndQuery::try_from(format!("/etcdserverpb.{method}"))
+        let headers = request.metadata_mut();
+        headers.insert(metadata::CLIENT_API_VERSION, MetadataValue::from_static(CLIENT_LABEL));
+        if self.successor_id != 0 {
+            let id = format!("{:x}", self.successor_id).parse();
+            headers.insert(metadata::SUCCESSOR, id.expect("digits are a valid value"));
+        }
+        let package = if method.starts_with('/') { "" } else { "/etcdserverpb." };
+        let path = PathAndQuery::try_from(format!("{package}{method}"))
             .expect("a method name is a valid path");
         let mut client = Grpc::new(self.service.clone()).max_decoding_message_size(usize::MAX);
-        client.ready().await?;
-        Ok(self.guard(client.streaming(request, path, FittedCodec::default())).await?.into_inner())
+        let response = self.guard(async {
+            client.ready().await?;
+            client.streaming(request, path, FittedCodec::default()).await
+        });
+        Ok(response.await?.into_inner())
     }
 
     /// Waits for a response that a stream must still send.
@@ -113,7 +132,7 @@ impl StoreLink {
                     Code::Unavailable | Code::Unknown | Code::Internal | Code::Cancelled
                 ))
         {
-            self.is_broken.store(true, Ordering::Relaxed);
+            self.close();
         }
         Ok(result?)
     }
@@ -133,11 +152,21 @@ pub(crate) fn probe(revision: i64) -> pb::RangeRequest {
     pb::RangeRequest { key: vec![0].into(), revision, count_only: true, ..Default::default() }
 }
 
+/// Returns the read that counts all keys at a revision.
+pub(crate) fn count_all(revision: i64) -> pb::RangeRequest {
+    pb::RangeRequest { range_end: vec![0].into(), ..probe(revision) }
+}
+
 pub(crate) fn event_revision(event: &proto::mvccpb::Event) -> i64 {
     event.kv.as_ref().map_or(0, |kv| kv.mod_revision)
 }
 
 fn describe_failure(error: &(dyn std::error::Error + 'static)) -> Status {
     let cause = std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error);
-    Status::unavailable(format!("the connection failed, or needs other TLS settings: {cause}"))
+    let mut status =
+        Status::unavailable(format!("the connection failed, or needs other TLS settings: {cause}"));
+    if cause.is::<ConnectionClosed>() {
+        status.set_source(Arc::new(ConnectionClosed));
+    }
+    status
 }

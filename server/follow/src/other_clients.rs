@@ -1,10 +1,12 @@
-//! Finds out from the source's metrics whether clients still use it directly.
+//! Finds what a switch would leave behind: clients that use the source directly, and v2 keys.
 
 use std::collections::BTreeMap;
 
+use proto::admin::FollowSource;
+
 use crate::error::{Result, reject};
 use crate::follower::Follower;
-use crate::link::CLIENT_LABEL;
+use crate::link::{CLIENT_LABEL, StoreLink};
 
 const METRICS: [(&str, &str); 3] = [
     ("etcd_server_client_requests_total", "client_api_version"),
@@ -18,28 +20,54 @@ const LONG_CALLS: [(&str, f64); 5] =
 const SAMPLES: u32 = 10;
 
 impl Follower {
-    /// Watches the source for two election timeouts.
-    pub(crate) async fn check_no_other_clients(&self) -> Result {
-        let found = match self.find_other_clients().await {
-            Ok(found) if found.is_empty() => return Ok(()),
-            Ok(found) => format!("other clients use the source ({})", found.join(", ")),
-            Err(error) => format!("cannot tell whether other clients use the source: {error}"),
-        };
-        reject(format!(
-            "{found}. After a switch they would read old data and lose their leases. Move them \
-             to this cluster, or add --force"
-        ))
+    /// Returns the reasons against a switch that an operator may overrule.
+    pub(crate) async fn find_obstacles(&self, link: &StoreLink) -> Result<Vec<String>> {
+        let source = self.source()?;
+        let endpoints =
+            Vec::from_iter(self.dial_members().await?.into_iter().map(|it| it.endpoint));
+        let mut obstacles = Vec::new();
+        let consequence = "after a switch they would read old data and lose their leases";
+        match self.find_other_clients(&source, &endpoints).await {
+            Ok(found) if found.is_empty() => {}
+            Ok(found) => obstacles.push(format!(
+                "other clients use the source ({}); {consequence}",
+                found.join(", ")
+            )),
+            Err(error) => obstacles.push(format!(
+                "cannot tell whether other clients use the source: {error}; {consequence}"
+            )),
+        }
+        // Each member has its own --enable-v2.
+        for endpoint in &endpoints {
+            obstacles.push(match self.dialer()?.has_v2_keys(&source, endpoint).await {
+                Ok(false) => continue,
+                Ok(true) => "the source has keys in etcd's v2 API, which are not copied".to_owned(),
+                Err(error) => format!("cannot tell whether the source has v2 keys: {error}"),
+            });
+            break;
+        }
+        if self.fence_disables_auth(link).await? {
+            obstacles.push(
+                "while etcd 3.4 or 3.5 is fenced, anyone who reaches it can change its users, so \
+                 close its client port for all but this cluster"
+                    .to_owned(),
+            );
+        }
+        Ok(obstacles)
     }
 
-    async fn find_other_clients(&self) -> Result<Vec<String>> {
-        let source = self.source()?;
-        let endpoints = Vec::from_iter(source.dial_members().await?.iter().map(|it| it.endpoint));
+    /// Watches the source's metrics for two election timeouts.
+    async fn find_other_clients(
+        &self,
+        source: &FollowSource,
+        endpoints: &[String],
+    ) -> Result<Vec<String>> {
         let (mut calls, mut fewest_open) = (BTreeMap::new(), [f64::MAX; LONG_CALLS.len()]);
         for _ in 0..SAMPLES {
             let mut open = LONG_CALLS.map(|(_, own)| -own);
-            for endpoint in &endpoints {
+            for endpoint in endpoints {
                 let [mut requests, started, handled] =
-                    source.dialer.metrics(endpoint, METRICS).await?;
+                    self.dialer()?.metrics(source, endpoint, METRICS).await?;
                 if requests.remove(CLIENT_LABEL).is_none() {
                     return reject(format!("{endpoint} lacks the metric {}", METRICS[0].0));
                 }

@@ -22,6 +22,15 @@ impl StoreLink {
     /// Returns whether they were written, which they are not a second time, and the cluster's
     /// revision.
     pub async fn write_revision(&self, changes: &[KeyValue]) -> Result<(bool, i64)> {
+        self.write_revision_if(changes, None).await
+    }
+
+    /// Does the same as [`Self::write_revision`], but only if `condition` holds too.
+    pub(crate) async fn write_revision_if(
+        &self,
+        changes: &[KeyValue],
+        condition: Option<pb::Compare>,
+    ) -> Result<(bool, i64)> {
         if let Some(id) = self.find_ended_lease(changes).await? {
             let response: pb::LeaseRevokeResponse =
                 self.call("Lease/LeaseRevoke", pb::LeaseRevokeRequest { id }).await?;
@@ -34,8 +43,8 @@ impl StoreLink {
             };
             success = success.chunks(LEVEL_OPERATIONS_MAX).map(nest).map(operation).collect();
         }
-        let request =
-            pb::TxnRequest { compare: not_written_yet(changes), success, failure: Vec::new() };
+        let compare = not_written_yet(changes).into_iter().chain(condition).collect();
+        let request = pb::TxnRequest { compare, success, failure: Vec::new() };
         let response: pb::TxnResponse = self.call("KV/Txn", request).await?;
         Ok((response.succeeded, response.header.unwrap_or_default().revision))
     }
@@ -108,13 +117,27 @@ fn not_written_yet(changes: &[KeyValue]) -> Vec<pb::Compare> {
     let Some(kv) = changes.iter().find(|kv| kv.version != 1).or(changes.first()) else {
         return Vec::new();
     };
-    let modified = |result: CompareResult, revision| pb::Compare {
+    let exists = (kv.version != 1).then(|| compare_modified(kv, CompareResult::Greater, 0));
+    exists.into_iter().chain([compare_modified(kv, CompareResult::Less, kv.mod_revision)]).collect()
+}
+
+/// Returns the condition that a change is the last one of its key.
+pub(crate) fn is_written(kv: &KeyValue) -> pb::Compare {
+    compare_modified(kv, CompareResult::Equal, if kv.version > 0 { kv.mod_revision } else { 0 })
+}
+
+/// Returns whether the request for a revision can be made before the source has the earlier ones.
+/// Larger revisions are shortened with the help of the source's keys.
+pub(crate) fn is_self_contained(changes: &[KeyValue]) -> bool {
+    changes.len() <= 4 * LEVEL_OPERATIONS_MAX && changes.iter().all(|kv| kv.key.len() <= 4096)
+}
+
+fn compare_modified(kv: &KeyValue, result: CompareResult, revision: i64) -> pb::Compare {
+    pb::Compare {
         key: kv.key.clone(),
         result: result.into(),
         target: CompareTarget::Mod.into(),
         target_union: Some(TargetUnion::ModRevision(revision)),
         ..Default::default()
-    };
-    let exists = (kv.version != 1).then(|| modified(CompareResult::Greater, 0));
-    exists.into_iter().chain([modified(CompareResult::Less, kv.mod_revision)]).collect()
+    }
 }

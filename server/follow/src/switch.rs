@@ -4,44 +4,46 @@
 //! command, and can be undone until then.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use proto::admin::follow_request::Action;
 use proto::admin::follow_state::Phase;
 use proto::admin::{FollowRequest, FollowResponse, FollowState};
-use proto::etcdserverpb::CompactionRequest;
 use proto::status::EtcdError;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use crate::error::{Result, reject, tolerate};
-use crate::follower::{Follower, check_no_alarm};
+use crate::approach::APPROACH_TIMEOUT;
+use crate::error::{Result, reject};
+use crate::follower::{Follower, check_no_alarm, end_move, is_same_period};
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
-use crate::seed::REVISION_JUMP;
-use crate::source::EndpointState;
+use crate::source::{CALL_TIMEOUTS, SourceMember};
 
 /// The election timeouts after which a switch is undone. Held calls time out later than that.
 pub(crate) const SWITCH_TIMEOUTS: u32 = 4;
-/// How long a command waits for the copy to catch up.
-const APPROACH_TIMEOUT: Duration = Duration::from_secs(60);
-/// The lag at which a switch begins. Each round of waiting allows this much more.
-const LAG_STEP: Duration = Duration::from_millis(25);
-/// How often each endpoint of the source is probed before a promotion.
-const PROBES: usize = 3;
 
 impl Follower {
     /// Carries out a command, and returns the state after it. `now_us` is the Unix time.
     pub async fn command(&self, request: FollowRequest, now_us: i64) -> Result<FollowResponse> {
-        let mut response =
-            FollowResponse { forwards_writes: self.settings.forwards_writes, ..Default::default() };
+        let mut response = FollowResponse {
+            forwards_writes: self.forwards_writes(),
+            records_successor: self.is_upgraded(),
+            ..Default::default()
+        };
         if request.action() != Action::Status {
             let state = self.current_state().await?;
             match (request.action(), self.phase()) {
+                (Action::SetSuccessor, _) => self.set_successor(&state, request).await?,
+                (Action::Promote, phase)
+                    if phase == Phase::Following || state.successor_id != 0 =>
+                {
+                    self.promote(&state, request.force, now_us).await?
+                }
                 (Action::Switch, Phase::Primary) | (Action::SwitchBack, Phase::Following) => {}
                 (Action::Finish | Action::Promote, Phase::Finished)
                     if state.promoted_revision > 0 => {}
                 (Action::Switch, Phase::Following) => {
-                    response.pause_us = self.switch(&state, request.force).await?
+                    (response.pause_us, response.warnings) =
+                        self.switch(&state, request.force).await?
                 }
                 (Action::SwitchBack, Phase::Primary) => {
                     response.pause_us = self.switch_back().await?
@@ -49,11 +51,7 @@ impl Follower {
                 (Action::Finish, Phase::Primary | Phase::Finished) => {
                     response.source_error = self.finish().await?
                 }
-                (Action::Promote, Phase::Following) => {
-                    self.promote(&state, request.force, now_us).await?
-                }
                 (Action::Resume, Phase::Following | Phase::Primary) => self.resume(&state).await?,
-                // The next seed starts over, or continues after the last complete revision.
                 (Action::Resume, Phase::Seeding) if !state.alarm.is_empty() => {
                     self.advance(&state, |next| next.alarm.clear()).await?;
                 }
@@ -61,40 +59,38 @@ impl Follower {
             }
         }
         if self.is_active() {
-            match timeout(2 * self.settings.election_timeout, self.source_revision()).await {
+            match timeout(CALL_TIMEOUTS * self.settings.election_timeout, self.sample_lag()).await {
                 Ok(Ok(revision)) => response.source_revision = revision,
                 Ok(Err(error)) => response.source_error = error.to_string(),
                 Err(_) => response.source_error = "the source does not respond".to_owned(),
             }
         }
         let mut state = FollowState { phase: self.phase().into(), ..self.state() };
-        if state.sequence == 0 && self.is_active() {
+        if self.reader.follow_phase() == Phase::None && self.is_active() {
             state.report.get_or_insert_default().problem =
                 "the copy begins when all members run".to_owned();
         }
+        // A cluster that still lacks its users shows its status to any client.
+        state.report.iter_mut().for_each(|report| report.source = None);
         Ok(FollowResponse { state: Some(state), revision: self.revision(), ..response })
     }
 
-    async fn switch(&self, state: &FollowState, force: bool) -> Result<u64> {
+    /// Returns the microseconds for which writes were held, and the obstacles that were ignored.
+    async fn switch(&self, state: &FollowState, force: bool) -> Result<(u64, Vec<String>)> {
         check_no_alarm(state)?;
         if let Some(alarm) = self.reader.alarms().first() {
             return reject(format!("this cluster has a {} alarm", alarm.alarm().as_str_name()));
         }
         let link = self.check_equal(state).await?;
         self.copy_leases(&link, state, true).await?;
-        if !force {
-            self.check_no_other_clients().await?;
-            if self.fence_disables_auth(&link).await? {
-                return reject(
-                    "while etcd 3.4 or 3.5 is fenced, anyone who reaches it can change its users. \
-                     Close its client port for all but this cluster, and add --force",
-                );
-            }
+        let obstacles = self.find_obstacles(&link).await?;
+        if !force && !obstacles.is_empty() {
+            return reject(format!("{}. To switch anyway, add --force", obstacles.join("; ")));
         }
         self.approach().await?;
         // A lease that ran out under the fence would end in the source alone.
         LeaseRenewer::default().renew(&link).await?;
-        self.hold_writes(state, Phase::Switching, |held| async move {
+        let held = self.hold_writes(state, Phase::Switching, |held| async move {
             self.raise_fence(&link, &held).await?;
             let last = link.header().await?.revision;
             self.until(|| self.revision() >= last).await;
@@ -104,27 +100,43 @@ impl Follower {
                 next.keeps_fence = true;
             })
             .await
-        })
-        .await
+        });
+        Ok((held.await?, obstacles))
     }
 
     async fn switch_back(&self) -> Result<u64> {
-        let state = self.state_after_fence().await?;
-        check_no_alarm(&state)?;
-        let link = self.check_equal(&state).await?;
-        self.approach().await?;
-        self.hold_writes(&state, Phase::Returning, |held| async move {
+        let period = self.state_after_fence().await?;
+        check_no_alarm(&period)?;
+        let prepare = async {
+            let link = self.check_equal(&period).await?;
+            self.approach().await.map(|()| link)
+        };
+        let (link, state) = (prepare.await, self.state());
+        if !is_same_period(&period, &state) || state.phase() != Phase::Primary {
+            return Err(EtcdError::FollowStateChanged.into());
+        }
+        if link.is_err() && state.write_interval_us > 0 {
+            // If this fails, the leader releases the writers.
+            drop(self.advance(&state, |_| ()).await);
+        }
+        let link = &link?;
+        let held = self.hold_writes(&state, Phase::Returning, |held| async move {
             self.wait_for_replay(self.revision()).await?;
             link.header().await?;
-            self.hand_leases_back(&link, &held).await?;
-            self.check_replayed(&link, link.header().await?.revision).await?;
+            self.hand_leases_back(link, &held).await?;
+            self.check_replayed(link, link.header().await?.revision).await?;
             self.advance(&held, |next| {
                 next.set_phase(Phase::Following);
                 next.epoch += 1;
             })
             .await
-        })
-        .await
+        });
+        let (pause_us, state) = (held.await?, self.state());
+        // If this fails, the leader repeats it.
+        if state.phase() == Phase::Following {
+            drop(self.settle_source(link, &state).await);
+        }
+        Ok(pause_us)
     }
 
     /// Waits until the fence of a recent switch may be lifted.
@@ -139,47 +151,16 @@ impl Follower {
         }
     }
 
+    /// Compares the clusters, and returns the link for this cluster's own writes.
     async fn check_equal(&self, state: &FollowState) -> Result<StoreLink> {
         let (link, source_revision) = self.current_link().await?;
-        self.lift_old_fences(&link, state).await?;
+        let link = self.settle_source(&link, state).await?;
         if let Some(alarm) = link.alarms().await?.first() {
             return reject(format!("the source has a {} alarm", alarm.alarm().as_str_name()));
         }
         self.approach().await?;
         self.compare_all_members(source_revision).await?;
         self.copy_users(&link, state, true).await.map(|()| link)
-    }
-
-    /// Waits until the copy is only a moment behind.
-    async fn approach(&self) -> Result {
-        let rounds = async {
-            let mut allowed = LAG_STEP;
-            loop {
-                let began = Instant::now();
-                match self.phase().copies_source() {
-                    true => drop(tolerate(EtcdError::Timeout, self.catch_up().await)?),
-                    false => self.wait_for_replay(self.revision()).await?,
-                }
-                if began.elapsed() <= allowed {
-                    return Ok(());
-                }
-                allowed = (allowed + LAG_STEP).min(self.settings.election_timeout);
-            }
-        };
-        timeout(APPROACH_TIMEOUT, rounds).await.unwrap_or_else(|_| {
-            reject(format!(
-                "the copy is still {} revisions behind; see `engram ctl follow status`",
-                self.lag().revisions
-            ))
-        })
-    }
-
-    async fn wait_for_replay(&self, revision: i64) -> Result {
-        while self.source_revision().await? < revision {
-            check_no_alarm(&self.state())?;
-            sleep(Duration::from_millis(5)).await;
-        }
-        Ok(())
     }
 
     /// Runs the last steps of a switch while no writes are accepted, and returns the microseconds
@@ -229,55 +210,18 @@ impl Follower {
         Ok(fence.await.err().map(|error| error.to_string()).unwrap_or_default())
     }
 
-    async fn promote(&self, state: &FollowState, force: bool, now_us: i64) -> Result {
-        if !force && let Some(sign) = self.find_running_source().await {
-            return reject(format!(
-                "{sign}, so both clusters would accept writes. Stop the source, or add --force"
-            ));
-        }
-        self.advance(state, |next| {
-            end_move(next);
-            next.promoted_revision = now_us.max(self.revision().saturating_add(REVISION_JUMP));
-        })
-        .await
-        .map(drop)
-    }
-
-    /// Returns a sign that the source may run, or `None` if every endpoint is down in every probe.
-    async fn find_running_source(&self) -> Option<String> {
-        let source = match self.source() {
-            Ok(source) => source,
-            Err(error) => return Some(format!("the source may still run ({error})")),
-        };
-        // An open connection can outlast a firewall's rule that rejects new ones.
-        if self.source_revision().await.is_ok() {
-            return Some("the source responds".to_owned());
-        }
-        for _ in 0..PROBES {
-            sleep(self.settings.election_timeout / 2).await;
-            for (endpoint, state) in source.probe_endpoints().await {
-                match state {
-                    EndpointState::Down => {}
-                    EndpointState::Serving => {
-                        return Some(format!("the source responds at {endpoint}"));
-                    }
-                    EndpointState::MayRun(reason) => {
-                        return Some(format!("the source may still run at {endpoint} ({reason})"));
-                    }
-                }
-            }
-        }
-        None
-    }
-
     /// Clears the alarm, and accepts the cluster that now has the source's address, if their
     /// histories agree.
     async fn resume(&self, state: &FollowState) -> Result {
-        let link = self.source()?.link().await?;
+        let accept = |SourceMember { link, header, .. }| async move {
+            self.check_identity(&header, 0).map(|()| link)
+        };
+        let link = match self.link().await {
+            Ok(_) if state.alarm.is_empty() => return Ok(()),
+            Ok(link) => link,
+            Err(_) => self.find_member(accept).await?,
+        };
         let (own, header) = (self.revision(), link.header().await?);
-        if state.alarm.is_empty() && header.cluster_id == state.source_cluster_id {
-            return Ok(());
-        }
         if state.phase() == Phase::Primary {
             self.check_replayed(&link, header.revision).await?;
             if self.users_differ(&link).await? == Some(true) {
@@ -285,25 +229,16 @@ impl Follower {
                     "the source has other users or roles; restore it from a newer snapshot",
                 );
             }
-            let compaction =
-                CompactionRequest { revision: self.reader.compacted_revision().0, physical: false };
-            tolerate::<()>(EtcdError::Compacted, link.call("KV/Compact", compaction).await)?;
         } else {
-            self.compare_revision(&link, own).await?;
+            self.compare_history(&link, own).await?;
         }
         self.advance(state, |next| {
             next.alarm.clear();
             (next.source_cluster_id, next.epoch) = (header.cluster_id, next.epoch + 1);
         })
         .await?;
-        self.compare_hashes(&link).await
+        self.compare_hashes(&link, state.phase().copies_source()).await
     }
-}
-
-fn end_move(state: &mut FollowState) {
-    state.set_phase(Phase::Finished);
-    state.alarm.clear();
-    state.epoch += 1;
 }
 
 fn describe_obstacle(phase: Phase) -> &'static str {

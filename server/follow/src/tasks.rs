@@ -1,6 +1,5 @@
 //! The background tasks. Those of the leader start again after each switch and in each term.
 
-use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -11,8 +10,9 @@ use raft_proto::log::mirror::Part;
 use store::LeaseId;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::error::{FollowError, Result};
-use crate::follower::{FollowLag, Follower, is_same_period};
+use crate::error::{FollowError, Result, reject};
+use crate::follower::{Follower, is_same_period};
+use crate::lag::{FENCED, LagMeter};
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
 use crate::replay::FENCE_TIMEOUTS;
@@ -21,7 +21,8 @@ use crate::switch::SWITCH_TIMEOUTS;
 const LEADER_POLL: Duration = Duration::from_millis(50);
 /// The election timeouts for which a member without a leader keeps renewing the source's leases.
 const LEADERLESS_TIMEOUTS: u32 = 30;
-const LAG_SAMPLES_MAX: usize = 4096;
+const SOURCE_IS_FULL: &str =
+    "the source has a NOSPACE alarm; compact, defragment and disarm it at its own endpoints";
 
 impl Follower {
     /// Runs this member's tasks until the move is finished.
@@ -34,7 +35,8 @@ impl Follower {
         () = self.until_state(|state| state.phase() == Phase::Finished) => {}
         _ = tasks => {}
         }
-        *self.lag.lock() = FollowLag::default();
+        *self.meter.lock() = LagMeter::default();
+        self.backlog.keep_from(i64::MAX);
     }
 
     async fn lead(&self) {
@@ -58,6 +60,7 @@ impl Follower {
 
     async fn lead_term(&self) -> Result {
         self.replay_in_doubt.store(true, Ordering::Relaxed);
+        *self.source_alarms.lock() = None;
         let state = self.current_state().await?;
         if state.phase() == Phase::None {
             self.check_empty()?;
@@ -67,6 +70,7 @@ impl Follower {
         loop {
             let period = self.state();
             self.problems.lock().clear();
+            self.replayed_revision.store(0, Ordering::Relaxed);
             let ended =
                 self.until_state(|now| !is_same_period(&period, now) || now.alarm != period.alarm);
             tokio::select! {
@@ -79,7 +83,8 @@ impl Follower {
     }
 
     async fn undo_switch(&self, state: &FollowState) -> Result {
-        if let Some(before) = state.phase().before_switch() {
+        let slowed = (state.write_interval_us > 0).then_some(state.phase());
+        if let Some(before) = state.phase().before_switch().or(slowed) {
             tracing::warn!("undoing an unfinished switch");
             self.advance(state, |next| next.set_phase(before)).await?;
         }
@@ -103,8 +108,9 @@ impl Follower {
         let tick = self.settings.election_timeout;
         if !period.alarm.is_empty() {
             // The alarm may have undone a switch.
-            let lift =
-                || async { self.lift_old_fences(&self.current_link().await?.0, period).await };
+            let lift = || async {
+                self.settle_source(&self.current_link().await?.0, period).await.map(drop)
+            };
             return self.repeat("fence", period, tick, lift).await;
         }
         let copy = self.repeat("copy", period, tick / 4, || async {
@@ -115,40 +121,30 @@ impl Follower {
         });
         let leases = self.repeat("leases", period, tick, || async {
             let (state, link, revision) = self.steady_link().await?;
-            self.unless_seeding(async {
-                self.lift_old_fences(&link, &state).await?;
-                self.copy_compaction(&link, revision).await?;
-                if state.phase().copies_source() {
-                    self.copy_leases(&link, &state, false).await
-                } else {
-                    Ok(())
-                }
-            })
-            .await
+            self.settle_source(&link, &state).await?;
+            self.copy_compaction(&link, revision).await?;
+            if state.phase().copies_source() {
+                self.copy_leases(&link, &state, false).await?;
+            }
+            let alarms = *self.source_alarms.lock();
+            match alarms.unwrap_or_default() {
+                alarms if alarms.is_fenced => reject(FENCED),
+                alarms if alarms.is_full => reject(SOURCE_IS_FULL),
+                _ => Ok(()),
+            }
         });
         let users = self.repeat("users", period, 2 * tick, || async {
             let (state, link, _) = self.steady_link().await?;
-            self.unless_seeding(self.copy_users(&link, &state, false)).await
+            self.copy_users(&link, &state, false).await
         });
         let hashes = self.repeat("hashes", period, self.settings.compare_interval, || async {
             // This scan must not delay the writes that a switch or an election has held.
             sleep(tick).await;
             let (state, link, _) = self.steady_link().await?;
-            self.unless_seeding(self.compare_hashes(&link)).await?;
-            self.unless_seeding(self.copy_users(&link, &state, true)).await
+            self.compare_hashes(&link, state.phase().copies_source()).await?;
+            self.copy_users(&link, &state, true).await
         });
         tokio::join!(copy, leases, users, hashes, self.publish_reports());
-    }
-
-    /// Runs a step that reads the copy, and cancels it when a seed begins. The step would take a
-    /// half-imported store for one that has diverged.
-    async fn unless_seeding(&self, step: impl Future<Output = Result>) -> Result {
-        let seeding = self.until_state(|now| now.phase() == Phase::Seeding);
-        tokio::select! {
-        biased;
-        () = seeding => Err(EtcdError::FollowStateChanged.into()),
-        result = step => result,
-        }
     }
 
     /// Waits until the cluster neither seeds nor switches.
@@ -205,9 +201,9 @@ impl Follower {
         }
     }
 
-    async fn raise_alarm(&self, period: &FollowState, alarm: String) -> Result {
+    pub(crate) async fn raise_alarm(&self, period: &FollowState, alarm: String) -> Result {
         let state = self.current_state().await?;
-        if is_same_period(period, &state) {
+        if is_same_period(period, &state) && state.alarm.is_empty() {
             tracing::error!(
                 alarm,
                 "this cluster and its source have diverged; nothing is copied any more"
@@ -222,48 +218,28 @@ impl Follower {
         Ok(())
     }
 
-    /// Lets every member show the leader's results.
+    /// Gives every member the leader's results, and the settings with which it reaches the source.
     async fn publish_reports(&self) {
         loop {
             sleep(self.settings.election_timeout).await;
             let state = self.state();
             let known = state.report.clone().unwrap_or_default();
-            let report = FollowReport {
+            let compared_revision = self.compared_revision.load(Ordering::Relaxed);
+            let mut report = FollowReport {
                 problem: self.problems.lock().values().next().cloned().unwrap_or_default(),
-                compared_revision: self
-                    .compared_revision
-                    .load(Ordering::Relaxed)
-                    .max(known.compared_revision),
+                compared_revision: compared_revision.max(known.compared_revision),
+                ..known.clone()
             };
+            let alarms = self.source_alarms.lock().filter(|_| self.is_upgraded());
+            if let Some(alarms) = alarms {
+                (report.source_is_fenced, report.source_is_full) =
+                    (alarms.is_fenced, alarms.is_full);
+                report.source = self.source().ok();
+            }
             if report != known {
                 // The next round tries again.
                 drop(self.mirror(&state, Part::Report(report)).await);
             }
-        }
-    }
-
-    async fn measure_lag(&self) {
-        // The revisions of the primary that the copy lacks, with the times at which they were
-        // current.
-        let mut samples = VecDeque::new();
-        self.lag.lock().complete_at = Some(Instant::now());
-        loop {
-            let (began, before) = (Instant::now(), self.revision());
-            if let Ok(source) = self.source_revision().await {
-                let (primary, copy) = match self.phase() {
-                    Phase::Seeding => (source, self.revision().min(source - 1)),
-                    phase if phase.copies_source() => (source, self.revision()),
-                    _ => (before, source),
-                };
-                samples.truncate(LAG_SAMPLES_MAX);
-                samples.push_back((primary, began));
-                let reached = samples.partition_point(|(revision, _)| *revision <= copy);
-                let mut lag = self.lag.lock();
-                lag.complete_at =
-                    samples.drain(..reached).next_back().map(|(_, at)| at).or(lag.complete_at);
-                lag.revisions = (primary - copy).max(0).unsigned_abs();
-            }
-            sleep(self.settings.election_timeout / 2).await;
         }
     }
 
@@ -281,7 +257,7 @@ impl Follower {
                 led_at = Instant::now();
             }
             let renewal = async {
-                let link = self.source()?.link().await?;
+                let link = self.link().await?;
                 // A member that is cut off may have missed a switch back, so it takes on no new
                 // lease.
                 let mut ids = link.leases().await?;

@@ -155,7 +155,7 @@ impl Follower {
         if is_primary {
             return Err(FollowError::Diverged("the source has other users or roles".to_owned()));
         }
-        let users = self.source()?.dialer.snapshot(link).await?.users;
+        let users = self.dialer()?.snapshot(link).await?.users;
         self.mirror(state, Part::Users(MirroredUsers { replaces, ..users })).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use follow::{FollowError, Follower, FollowerSettings, LocalMember, SourceDialer};
+use follow::{Backlog, FollowError, Follower, FollowerSettings, LocalMember, SourceDialer};
 use prost::Message;
 use proto::status::EtcdError;
 use raft_proto::log::command::Request;
@@ -19,25 +19,27 @@ pub(super) fn new_follower(
     config: &ServerConfig,
     cluster_id: u64,
     reader: &Reader,
+    backlog: &Arc<Backlog>,
 ) -> Follower {
     let settings = FollowerSettings {
         cluster_id,
-        has_source: !config.follow.endpoints.is_empty(),
-        has_credentials: config.follow.has_credentials(),
-        forwards_writes: config.follow.forwards_writes,
+        source: config.follow.source.clone(),
         compare_interval: config.follow.compare_interval,
         election_timeout: config.election_timeout,
         request_timeout: config.request_timeout(),
     };
-    Follower::new(settings, reader.clone(), Box::new(FollowingMember(member.clone())))
+    Follower::new(
+        settings,
+        reader.clone(),
+        Arc::clone(backlog),
+        Box::new(FollowingMember(member.clone())),
+    )
 }
 
 impl Member {
-    /// Starts the tasks that a cluster with a source needs. `dialer` is `None` without `--follow`.
-    pub fn start_following(self: &Arc<Self>, dialer: Option<Box<dyn SourceDialer>>) {
-        if let Some(dialer) = dialer {
-            self.follower.set_dialer(dialer);
-        }
+    /// Starts the tasks that a cluster with a source needs. They are idle in any other cluster.
+    pub fn start_following(self: &Arc<Self>, dialer: Box<dyn SourceDialer>) {
+        self.follower.set_dialer(dialer);
         let (member, mut stopped) = (Arc::clone(self), self.stopped());
         raft::tasks::spawn(async move {
             let ended = async {
@@ -51,6 +53,15 @@ impl Member {
             () = Box::pin(member.follower.run()) => {}
             }
         });
+    }
+
+    /// Checks the space for copied revisions. The rows that a seed has superseded do not count.
+    async fn has_space_for_events(&self, request: &Request, bytes: u64) -> bool {
+        if self.reader.sizes().in_use_bytes + bytes >= self.config.quota_backend_bytes {
+            drop(self.wait_physically_compacted(self.reader.compacted_revision()).await);
+        }
+        let checked = self.check_space(request, bytes).await;
+        !matches!(checked, Err(ServeError::Etcd(EtcdError::NoSpace)))
     }
 
     /// Catches up before a call is authorized that the source will run as root. Permissions depend
@@ -117,23 +128,24 @@ impl LocalMember for FollowingMember {
     async fn propose(&self, request: Request) -> follow::Result {
         let member = self.member();
         member.enable_controls(None).await?;
-        if let Request::Mirror(Mirror {
-            part: Some(part @ (mirror::Part::Kept(_) | mirror::Part::Events(_))),
-            ..
-        }) = &request
-            && let Err(ServeError::Etcd(EtcdError::NoSpace)) =
-                member.check_space(&request, part.encoded_len() as u64).await
-        {
-            let reason = "the copy exceeds --quota-backend-bytes, or the free disk space";
-            return Err(FollowError::Rejected(reason.to_owned()));
+        if let Request::Mirror(Mirror { part: Some(part), .. }) = &request {
+            let bytes = part.encoded_len() as u64;
+            let fits = match part {
+                mirror::Part::Stage(_) => self.has_space_for(0, bytes),
+                mirror::Part::Events(_) => member.has_space_for_events(&request, bytes).await,
+                _ => true,
+            };
+            if !fits {
+                let reason = "the copy exceeds --quota-backend-bytes, or the free disk space";
+                return Err(FollowError::Rejected(reason.to_owned()));
+            }
         }
         Ok(member.propose_fenced(request, 0).await.map(drop)?)
     }
 
-    fn has_space_for(&self, state_bytes: u64) -> bool {
+    fn has_space_for(&self, state_bytes: u64, staged_bytes: u64) -> bool {
         let member = self.member();
-        // The quota no longer counts the discarded state, but its files are freed only later.
-        let fits_on_disk = state_bytes <= member.consensus.cluster_budget().growth_bytes;
+        let fits_on_disk = staged_bytes <= member.consensus.cluster_budget().growth_bytes;
         fits_on_disk && state_bytes < member.config.quota_backend_bytes
     }
 

@@ -57,7 +57,8 @@ impl Member {
     fn update_grpc_health(&self) {
         self.serves_grpc.send_if_modified(|serves| {
             let idle = self.health.defragmentations.load(Ordering::SeqCst) == 0;
-            let healthy = idle && self.storage_fault().is_none();
+            let healthy =
+                idle && self.storage_fault().is_none() && self.follower.check_current().is_ok();
             std::mem::replace(serves, healthy) != healthy
         });
     }
@@ -76,7 +77,8 @@ pub(crate) async fn monitor_storage(member: Arc<Member>) {
         let previous = std::mem::replace(&mut *member.health.stall.lock(), stall);
 
         let awaits_repair = member.config().upkeep.auto_repair && member.damage().is_some();
-        member.consensus().set_unfit_to_lead(stall.is_some() || damage.is_some() || awaits_repair);
+        let has_fault = stall.is_some() || damage.is_some() || awaits_repair;
+        member.consensus().set_unfit_to_lead(has_fault || member.follower.lacks_source());
         member.update_grpc_health();
         // Order: logging comes last, because the log file may be on the stalled disk.
         match (previous, stall) {

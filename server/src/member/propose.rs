@@ -12,6 +12,7 @@ use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use proto::status::{Code, EtcdError};
 use raft_proto::log::{Command, CommandHeader, command};
 use store::auth::Call;
+use store::limits::SUCCESSION_VERSION;
 use store::{Response, Revision};
 
 use super::Member;
@@ -71,18 +72,26 @@ impl Member {
     ) -> Result<CommandReply, ServeError> {
         let involves_source =
             self.follower.is_active() && WriteKind::of(&request) != WriteKind::Own;
-        if involves_source && self.config.follow.forwards_writes {
+        // A replay that was forwarded would return to the cluster that has sent it.
+        if caller.successor_id() != 0 && !self.follower.phase().is_writable() {
+            return Err(EtcdError::NotPrimary.into());
+        }
+        if involves_source && self.follower.forwards_writes() {
             Box::pin(self.refresh_permissions()).await?;
         }
-        let identity = match self.authorize_proposal(caller, Call::from_command(&request)).await {
+        let mut identity = match self.authorize_proposal(caller, Call::from_command(&request)).await
+        {
             Err(ServeError::Etcd(error)) => {
                 return Err(self.rejection_error(error, &request).into());
             }
             result => result?,
         };
+        if caller.successor_id() != 0 && self.reader.state_machine_version() >= SUCCESSION_VERSION {
+            identity.successor_id = caller.successor_id();
+        }
         entry.update(|line| actions::extend_authorized(line, &request));
         self.check_space(&request, cost_bytes(&request)).await?;
-        if involves_source {
+        if involves_source && caller.successor_id() == 0 {
             return Box::pin(self.propose_with_source(&identity, caller, request)).await;
         }
         self.propose_as(&identity, caller.author(), self.hash_password(request).await?, 0).await
@@ -225,6 +234,7 @@ impl Member {
             auth_revision: identity.auth_revision,
             fence_term,
             fence_index,
+            successor_id: identity.successor_id,
             time_ms: if self.config.backup.archives.is_empty() { 0 } else { archive::now_ms() },
             author: author.to_owned(),
         });

@@ -33,6 +33,7 @@ pub(crate) struct MemberPublisher {
     counts: AppliedCounts,
     tokens: SimpleTokens,
     pub(super) recorder: ChangeRecorder,
+    pub(super) backlog: Arc<follow::Backlog>,
     /// Is notified after each batch.
     pub(super) batches: channel::Sender<()>,
     /// Counts events that may have changed permissions.
@@ -51,6 +52,7 @@ impl MemberPublisher {
             leases: LeaseExpiry::new(clock, tuning.lease_checkpoint_interval),
             counts: AppliedCounts::new(),
             recorder: ChangeRecorder::new(&config.backup),
+            backlog: Arc::default(),
             batches: channel::Sender::new(()),
             auth_changes: channel::Sender::new(0),
         }
@@ -123,6 +125,7 @@ impl raft::Publisher for MemberPublisher {
     fn publish(&self, batch: &AppliedBatch) {
         self.leases.on_applied(batch);
         self.counts.record_batch(batch);
+        self.backlog.push(&batch.events);
         let changes_limits = batch
             .outcomes
             .iter()

@@ -47,8 +47,8 @@ pub(crate) async fn monitor_leader_loss(member: Arc<Member>) {
     let mut leaderless_timeouts = 0;
     while tick(&mut ticks, &mut stopped).await {
         leaderless_timeouts = match member.leadership().leader {
-            // A member with a full disk gets no events, like one without a leader.
-            Some(_) if member.full_disk().is_none() => 0,
+            // A member with a full disk or without its source gets no events either.
+            Some(_) if member.full_disk().is_none() && member.follower.check_current().is_ok() => 0,
             _ => leaderless_timeouts + 1,
         };
         let leaderless = leaderless_timeouts >= NO_LEADER_TIMEOUTS_MAX;
@@ -167,6 +167,7 @@ pub(crate) async fn run_auto_compaction(member: Arc<Member>) {
         if revision == last
             || !member.leadership().is_leader
             || !member.follower.phase().is_writable()
+            || member.reader().follow_state().successor_id != 0
         {
             continue;
         }

@@ -17,19 +17,15 @@ use proto::mvccpb::{Event, KeyValue};
 use proto::status::EtcdError;
 use raft_proto::log::command::Request;
 use raft_proto::log::mirror::Part;
-use raft_proto::log::{Mirror, MirroredLeases, MirroredUsers, SourceRow};
+use raft_proto::log::{CommandHeader, Mirror, MirroredLeases, MirroredUsers};
 
 use super::{CommandFailure, EntryApplier};
 use crate::controls::FOLLOW_NAME;
 use crate::engine::Space;
-use crate::format::codec;
-use crate::format::key_value::KeyValueView;
-use crate::format::layout::{first_name, put_name, role_name, tombstone_name, user_name};
-use crate::format::records::{COMPACTION_NAME, CompactionRecord, LeaseRecord};
-use crate::format::summary::{SUMMARIES_END, SUMMARY_PREFIX};
-use crate::index::{HistoryRow, KeyIndex, KeyState};
+use crate::format::layout::{role_name, user_name};
+use crate::format::records::LeaseRecord;
 use crate::outcome::{AuthEffect, Response};
-use crate::types::{LeaseId, Revision, RowRevision};
+use crate::types::LeaseId;
 
 /// Stands for a lease that a copied key refers to, until the lease itself is copied. A copied lease
 /// has no remaining TTL.
@@ -38,44 +34,58 @@ const UNKNOWN_LEASE: LeaseRecord = LeaseRecord::new(60, 60);
 type Applied<T = Response> = Result<T, CommandFailure>;
 
 impl EntryApplier {
-    /// Rejects the commands that only a primary may apply.
-    pub(super) fn check_phase(&self, request: &Request) -> Result<(), EtcdError> {
-        let phase = self.root.controls.follow.phase();
+    /// Rejects the commands that only a primary may apply. A former primary accepts only the writes
+    /// of its successor.
+    pub(super) fn check_phase(
+        &self,
+        header: Option<&CommandHeader>,
+        request: &Request,
+    ) -> Result<(), EtcdError> {
+        let state = &self.root.controls.follow;
         match request {
-            _ if phase.is_writable() => Ok(()),
-            Request::Compaction(_) if phase == Phase::Seeding => Err(EtcdError::Seeding),
+            Request::Compaction(_) if state.phase() == Phase::Seeding => Err(EtcdError::Seeding),
+            Request::LeaseCheckpoint(_) if !state.phase().is_writable() => {
+                Err(EtcdError::NotPrimary)
+            }
             Request::Put(_)
             | Request::DeleteRange(_)
             | Request::Txn(_)
             | Request::LeaseGrant(_)
             | Request::LeaseRevoke(_)
-            | Request::Replay(_)
-            | Request::LeaseCheckpoint(_) => Err(EtcdError::NotPrimary),
+            | Request::Replay(_) => match header.map_or(0, |it| it.successor_id) {
+                _ if !state.phase().is_writable() => Err(EtcdError::NotPrimary),
+                sender if sender == state.successor_id => Ok(()),
+                0 => Err(EtcdError::FormerPrimary),
+                _ => Err(EtcdError::FollowStateChanged),
+            },
             _ => Ok(()),
         }
     }
 
     /// Replaces the record of the move, unless another change came first.
     pub(super) fn record_follow_state(&mut self, state: &FollowState) -> Applied {
-        if state.sequence != self.root.controls.follow.sequence + 1 {
+        let current = &self.root.controls.follow;
+        if state.sequence != current.sequence + 1 {
             return Err(EtcdError::FollowStateChanged.into());
         }
-        if state.sequence == 1 && self.root.revision > 1 {
+        let starts_to_follow = (current.phase(), state.phase()) == (Phase::None, Phase::Seeding);
+        if starts_to_follow && self.root.revision > 1 {
             return Err(EtcdError::HistoryDiffers.into());
         }
-        self.write_follow_state(state.clone());
+        self.discard_staged_rows();
+        self.write_follow_state(FollowState { has_staged_rows: false, ..state.clone() });
         Ok(match state.promoted_revision > self.root.revision {
             true => self.jump_to(state.promoted_revision),
             false => Response::Controls,
         })
     }
 
-    fn write_follow_state(&mut self, state: FollowState) {
+    pub(super) fn write_follow_state(&mut self, state: FollowState) {
         self.write_row(Space::Meta, FOLLOW_NAME, state.encode_to_vec().into());
         self.root.controls.follow = Arc::new(state);
     }
 
-    fn jump_to(&mut self, compacted: i64) -> Response {
+    pub(super) fn jump_to(&mut self, compacted: i64) -> Response {
         (self.root.revision, self.root.compacted) = (compacted.max(1), compacted);
         self.events.clear();
         Response::Replaced
@@ -89,7 +99,11 @@ impl EntryApplier {
                 self.discard_history(*compacted)
             }
             Some(Part::Kept(kept)) if phase == Phase::Seeding => self.copy_kept_rows(&kept.rows),
-            Some(Part::Events(part)) if phase.copies_source() => self.copy_events(&part.events),
+            Some(Part::Stage(staged)) if phase.copies_source() => self.stage_rows(staged),
+            Some(Part::Install(seed)) if phase.copies_source() => self.install_seed(seed),
+            Some(Part::Events(part)) if phase.copies_source() && !state.has_staged_rows => {
+                self.copy_events(&part.events)
+            }
             Some(Part::Leases(leases)) if phase.copies_source() => self.copy_leases(leases),
             Some(Part::Users(users)) if phase.copies_source() => self.copy_users(users),
             Some(Part::Report(report)) => {
@@ -101,60 +115,6 @@ impl EntryApplier {
             }
             _ => Err(EtcdError::FollowStateChanged.into()),
         }
-    }
-
-    fn discard_history(&mut self, compacted: i64) -> Applied {
-        if compacted < self.root.revision {
-            return Err(EtcdError::HistoryDiffers.into());
-        }
-        self.batch.delete_range(
-            Space::KeyValues,
-            first_name(0).to_vec(),
-            first_name(i64::MAX).to_vec(),
-        );
-        self.batch.delete_range(Space::Meta, SUMMARY_PREFIX, SUMMARIES_END);
-        let record = CompactionRecord { finished: compacted };
-        self.batch.put(Space::Meta, COMPACTION_NAME, codec::encode(&record));
-        self.pending.clear();
-        self.clear_quota_usage();
-        let root = &mut self.root;
-        root.leases.clone().attached_keys().for_each(|key| root.leases.attach(key, LeaseId(0)));
-        (root.index, root.history_bytes, root.finished) = (KeyIndex::new(), 0, compacted);
-        root.discard_earlier_roots();
-        Ok(self.jump_to(compacted))
-    }
-
-    fn copy_kept_rows(&mut self, rows: &[SourceRow]) -> Applied {
-        let rows = rows.iter().map(|row| {
-            let (kv, is_put) = unpack(row.event.as_ref()?)?;
-            let fits = (1..=self.root.compacted).contains(&kv.mod_revision)
-                && row.sub_revision <= RowRevision::SUB_MAX;
-            fits.then(|| (RowRevision::new(kv.mod_revision, row.sub_revision), kv, is_put))
-        });
-        let rows =
-            rows.collect::<Option<Vec<_>>>().filter(|rows| rows.is_sorted_by(|a, b| a.0 < b.0));
-        for (at, kv, is_put) in rows.ok_or(EtcdError::HistoryDiffers)? {
-            self.charge_quotas(&kv.key, if is_put { kv.key.len() + kv.value.len() } else { 0 })?;
-            let row = match is_put && !kv.key.is_empty() {
-                true => KeyValueView::from(kv).encode().0,
-                false => KeyValueView { key: &kv.key, ..KeyValueView::default() }.encode().0,
-            };
-            if is_put {
-                self.pending.push((at, row.clone()));
-                self.write_change(&put_name(at), row);
-            } else {
-                self.write_change(&tombstone_name(at), row);
-            }
-            let state = KeyState {
-                created: Revision(kv.create_revision),
-                modified: at,
-                version: kv.version,
-            };
-            self.root.index.restore(&kv.key, HistoryRow { at, state: is_put.then_some(state) });
-            let lease = self.ensure_lease(if is_put { kv.lease } else { 0 });
-            self.root.leases.attach(&kv.key, lease);
-        }
-        Ok(Response::Replaced)
     }
 
     /// Copies revisions into a primary, which expires only the leases that it has granted.
@@ -202,7 +162,7 @@ impl EntryApplier {
             })
     }
 
-    fn ensure_lease(&mut self, id: i64) -> LeaseId {
+    pub(super) fn ensure_lease(&mut self, id: i64) -> LeaseId {
         if id != 0 && !self.root.leases.contains(LeaseId(id)) {
             self.set_lease(LeaseId(id), UNKNOWN_LEASE);
         }
@@ -249,6 +209,6 @@ impl EntryApplier {
 }
 
 /// Returns the key of an event, and whether the event is a put.
-fn unpack(event: &Event) -> Option<(&KeyValue, bool)> {
+pub(super) fn unpack(event: &Event) -> Option<(&KeyValue, bool)> {
     Some((event.kv.as_ref()?, event.r#type() == EventType::Put))
 }

@@ -14,6 +14,7 @@ mod lease;
 mod maintenance;
 mod mirror;
 mod put;
+mod seed;
 mod txn;
 
 use bytes::Bytes;
@@ -199,7 +200,7 @@ impl EntryApplier {
             return Err(EtcdError::NotLeader);
         }
         self.root.check_alarms(request)?;
-        self.check_phase(request)?;
+        self.check_phase(header, request)?;
         self.permit(header, request)
     }
 
@@ -318,11 +319,16 @@ impl EntryApplier {
         Ok(())
     }
 
-    /// Writes a history row and its summary.
+    /// Writes a history row that the index has.
     fn write_change(&mut self, name: &[u8], row: Bytes) {
+        self.root.history_bytes += row_bytes(name, row.len());
+        self.write_with_summary(name, row);
+    }
+
+    /// Writes a history row and its summary.
+    fn write_with_summary(&mut self, name: &[u8], row: Bytes) {
         let summary = RowSummary::of(&row).expect("the row has just been encoded");
         self.batch.put(Space::Meta, summary_name(name), summary.encode());
-        self.root.history_bytes += row_bytes(name, row.len());
         self.write_row(Space::KeyValues, name, row);
     }
 

@@ -233,6 +233,7 @@ impl Flags {
             .unwrap_or_else(|| vec!["127.0.0.1:2379".to_owned()]);
         let configured = files.has_any_file() || files.skip_verify || files.valid_for.is_some();
         let dialing = DialOptions {
+            reconnects: true,
             dial_timeout: self.dial_timeout,
             request_timeout: Some(self.command_timeout),
             keepalive: Some((self.keepalive_time, self.keepalive_timeout)),

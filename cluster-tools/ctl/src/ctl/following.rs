@@ -32,7 +32,7 @@ pub(crate) enum FollowVerb {
         /// Make the source the primary again.
         #[arg(long)]
         back: bool,
-        /// Switch although other clients may still use the source.
+        /// Switch although other clients may still use the source, or it has v2 keys.
         #[arg(long, conflicts_with = "back")]
         force: bool,
     },
@@ -42,12 +42,12 @@ pub(crate) enum FollowVerb {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Make a standby the primary after its source is lost.
+    /// Make a standby or a former primary independent, after the primary is lost.
     Promote {
         /// Do not ask for a confirmation.
         #[arg(long, short)]
         yes: bool,
-        /// Promote although the source responds.
+        /// Promote although the primary may still run.
         #[arg(long)]
         force: bool,
     },
@@ -80,7 +80,8 @@ pub(crate) async fn run(global: &Global, verb: FollowVerb) -> Result<(), ToolErr
     global.dialing.request_timeout.take_if(|_| action != Action::Status);
     let (mut client, mut failures) = (connect(&global).await?, 0);
     loop {
-        let response = match client.follow(FollowRequest { action: action.into(), force }).await {
+        let request = FollowRequest { action: action.into(), force, ..Default::default() };
+        let response = match client.follow(request).await {
             Err(status) if status.code() == Code::FailedPrecondition => {
                 Err(ToolError::new(Id::MoveRejected, status.message()))
             }
@@ -131,6 +132,8 @@ fn document(response: &FollowResponse) -> Doc {
         .with("pause_us", response.pause_us)
         .with("problem", problem(response))
         .with("alarm", &state.alarm)
+        .with("successor_id", state.successor_id)
+        .with("warning", response.warnings.join("; "))
         .into()
 }
 
@@ -139,6 +142,9 @@ fn describe(response: &FollowResponse) -> String {
     let (phase, own, source) = (state.phase(), response.revision, response.source_revision);
     let mut lines = vec![
         match phase {
+            _ if state.successor_id != 0 => {
+                "former primary: another cluster has taken over, and only its replay writes here"
+            }
             Phase::None => "this cluster has no source",
             Phase::Seeding => "seeding: this cluster copies a snapshot, and serves no keys yet",
             Phase::Following if !state.alarm.is_empty() => "following: stopped",
@@ -170,6 +176,9 @@ fn describe(response: &FollowResponse) -> String {
     lines.extend(
         (response.pause_us > 0)
             .then(|| format!("writes waited {} ms", response.pause_us.div_ceil(1000))),
+    );
+    lines.extend(
+        response.warnings.iter().map(|it| format!("warning: {}", printable(it.as_bytes()))),
     );
     let label = if phase == Phase::Finished {
         "stop the source, which may still accept writes"

@@ -39,6 +39,18 @@ pub(crate) async fn get(
     path: &str,
     deadline: Duration,
 ) -> Result<FetchedPage, ToolError> {
+    let reason = format!("GET {path}: HTTP/1.1 {}", StatusCode::NOT_FOUND);
+    let page = get_if_present(dialing, endpoint, path, deadline).await?;
+    page.ok_or_else(|| ToolError::Connection { endpoint: endpoint.into(), reason })
+}
+
+/// Does the same as [`get`], but returns `None` for the status 404.
+pub(crate) async fn get_if_present(
+    dialing: &DialOptions,
+    endpoint: &str,
+    path: &str,
+    deadline: Duration,
+) -> Result<Option<FetchedPage>, ToolError> {
     let failed = |reason: String| ToolError::Connection { endpoint: endpoint.into(), reason };
     let address = dialing.address(endpoint)?;
     let request = send_get(dialing, &address, path);
@@ -46,11 +58,14 @@ pub(crate) async fn get(
         .await
         .map_err(|_| failed(format!("GET {path} timed out")))?
         .map_err(|error| failed(root_cause(&*error)))?;
+    if response.status() == StatusCode::NOT_FOUND {
+        return Ok(None);
+    }
     if response.status() != StatusCode::OK {
         return Err(failed(format!("GET {path}: {:?} {}", response.version(), response.status())));
     }
     let date = response.headers().get(DATE).and_then(|it| it.to_str().ok()).map(str::to_owned);
-    Ok(FetchedPage { date, body: String::from_utf8_lossy(response.body()).into_owned() })
+    Ok(Some(FetchedPage { date, body: String::from_utf8_lossy(response.body()).into_owned() }))
 }
 
 /// Returns whether an endpoint without TLS reports by the deadline that it is healthy.

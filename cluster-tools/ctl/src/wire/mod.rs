@@ -24,8 +24,8 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use crate::error::root_cause;
 
 pub(crate) use credentials::{Credentials, Login, is_stale_token};
-pub(crate) use http_get::get;
 pub use http_get::is_healthy;
+pub(crate) use http_get::{get, get_if_present};
 pub(crate) use sending::{Wire, is_broken};
 pub(crate) use stream::{Address, certificates, open};
 
@@ -49,6 +49,8 @@ pub(crate) struct DialOptions {
     pub(crate) tls: Option<Arc<rustls::ClientConfig>>,
     /// Whether an endpoint without a scheme uses TLS.
     pub(crate) tls_by_default: bool,
+    /// Whether a channel opens a new connection after its first one has ended.
+    pub(crate) reconnects: bool,
 }
 
 impl Default for DialOptions {
@@ -59,6 +61,7 @@ impl Default for DialOptions {
             keepalive: None,
             tls: None,
             tls_by_default: false,
+            reconnects: true,
         }
     }
 }
@@ -99,11 +102,16 @@ impl DialOptions {
             builder = builder.http2_keep_alive_interval(time).keep_alive_timeout(timeout);
         }
         // The channel also uses this connector whenever it reconnects.
+        let (reconnects, mut is_first) = (self.reconnects, true);
         let connector = tower::service_fn(move |_: Uri| {
             let (address, tls) = (address.clone(), tls.clone());
+            let may_connect = std::mem::take(&mut is_first) || reconnects;
             async move {
+                if !may_connect {
+                    return Err(follow::ConnectionClosed.into());
+                }
                 let stream = open(&address, tls).await?;
-                Ok::<_, std::io::Error>(TokioIo::new(GatheredWrites::requests(stream)))
+                Ok::<_, tower::BoxError>(TokioIo::new(GatheredWrites::requests(stream)))
             }
         });
         tokio::time::timeout(self.dial_timeout, builder.connect_with_connector(connector))

@@ -143,6 +143,32 @@ async fn a_cluster_with_data_or_with_unusable_flags_does_not_start_to_follow() {
 }
 
 #[tokio::test]
+async fn a_member_without_the_flags_takes_over_from_a_leader_that_cannot_reach_the_source() {
+    let source = Side::engram("").await;
+    source.ok("put a 0").await;
+    let (shell, ports) = (Shell::new(), [free_ports(), free_ports()]);
+    let ctl =
+        |at: usize, words| format!("ctl -w simple --endpoints=127.0.0.1:{} {words}", ports[at]);
+    let flags = source.follow_flags("--forward-writes");
+    let mut members =
+        tokio::join!(shell.member(&ports, 0, &flags), shell.member(&ports, 1, &flags));
+    shell.until(&ctl(0, "follow status --wait"), "the hashes were equal").await;
+    members.1.stop(rustix::process::Signal::TERM).await;
+    members.1 = shell.member(&ports, 1, "").await;
+    shell.until(&ctl(1, "put a 1"), "OK").await;
+
+    members.0.stop(rustix::process::Signal::TERM).await;
+    members.0 = shell.member(&ports, 0, "--follow=unix://none --forward-writes").await;
+    source.ok("put a 2").await;
+    shell.until(&ctl(1, "get a"), "a\n2\n").await;
+    let is_stale =
+        async || plain_http(ports[0], "/readyz").await.contains("cannot reach its source");
+    wait_until("the member is not ready", is_stale).await;
+    assert!(plain_http(ports[0], "/livez").await.contains("ok"));
+    shell.until(&ctl(1, "put a 3"), "OK").await;
+}
+
+#[tokio::test]
 async fn a_standby_keeps_its_copy_if_only_its_leader_has_space_for_a_new_snapshot() {
     let source = Side::engram("").await;
     source.ok("put precious 1").await;

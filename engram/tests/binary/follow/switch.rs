@@ -60,13 +60,53 @@ async fn revisions_beyond_the_limits_of_one_transaction_are_replayed() {
 }
 
 #[tokio::test]
+async fn a_former_primary_accepts_no_writes_until_a_switch_back_or_a_forced_promotion() {
+    let mut source = Side::engram("").await;
+    let front = source.follower("--forward-writes").await;
+    front.all("follow switch; put a 1").await;
+    source.until_equal(&front).await;
+    source.process.kill().await;
+    source.start_again("").await;
+    for words in ["put a 2", "del a", "lease grant 5"] {
+        source.fails(words, "another cluster has taken over").await;
+    }
+    source.until("follow status", "former primary").await;
+    front.until("follow switch --back", "following: ").await;
+    source.ok("put a 3").await;
+    front.all("follow switch --force; put a 4").await;
+    source.until_equal(&front).await;
+    source.fails("follow promote --yes", "may still be the primary").await;
+    source.all("follow promote --yes --force; put a 5").await;
+    front.until("follow status", "ALARM: the source has another change").await;
+    source.ok("put a 6").await;
+}
+
+#[tokio::test]
+async fn a_replay_is_not_forwarded_by_a_replica_that_has_replaced_the_source() {
+    let mut source = Side::engram("").await;
+    let front = source.follower("--forward-writes").await;
+    front.all("follow switch; put a 1").await;
+    source.until_equal(&front).await;
+    source.process.kill().await;
+    std::fs::remove_dir_all(source.shell.path("n0.etcd")).expect("it exists");
+    source.start_again(&front.follow_flags("--forward-writes")).await;
+    source.until("follow status --wait", "following: ").await;
+    let mut replay = tonic::Request::new(pb::PutRequest { key: "b".into(), ..Default::default() });
+    replay.metadata_mut().insert(proto::metadata::SUCCESSOR, "1".parse().unwrap());
+    let rejection = source.process.kv().await.put(replay).await.expect_err("it is a replay");
+    assert!(rejection.message().contains("accepts no writes"), "{rejection}");
+    source.ok("put c 1").await;
+    assert_eq!(front.ok("get b --from-key").await, "c\n1\n");
+}
+
+#[tokio::test]
 async fn a_foreign_write_stops_the_replay_until_the_source_is_restored() {
     let mut source = Side::engram("").await;
     let front = source.follower("--forward-writes").await;
     front.all("follow switch; put a 1").await;
     source.until_equal(&front).await;
-    source.ok("put foreign 1").await;
-    front.until("follow status", "ALARM: the source has another change at revision 3").await;
+    source.all("follow promote --yes --force; put foreign 1").await;
+    front.until("follow status", "ALARM: the source has another change at revision").await;
     front.all("put a 2; compaction 3").await;
     front.fails("doctor", "have diverged").await;
     front.fails("follow switch --back", "have diverged").await;

@@ -195,6 +195,9 @@ table! {
     /// Engram only: the cluster is a standby.
     NotPrimary, FailedPrecondition,
         "this cluster follows another one, and accepts no writes";
+    /// Engram only: a cluster that followed this one has become the primary.
+    FormerPrimary, FailedPrecondition,
+        "another cluster has taken over from this one; see `engram ctl follow status`";
     /// Engram only: the copy of the source is incomplete.
     Seeding, Unavailable,
         "this cluster is still copying its source; see `engram ctl follow status`";

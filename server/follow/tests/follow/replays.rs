@@ -3,34 +3,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use engram_follow::ForwardOutcome;
 use proto::admin::follow_request::Action;
-use proto::etcdserverpb::DeleteRangeRequest;
+use proto::admin::follow_state::Phase;
+use proto::etcdserverpb::{AuthUserDeleteRequest, CompactionRequest, PutRequest};
 use raft_proto::log::command::Request;
-use store::Revision;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-use crate::source::{MemoryStore, MockSource, pass};
+use crate::source::{Condition, MemoryStore, MockSource, pass};
 use crate::standby::Standby;
 
 const DELAY: Duration = Duration::from_millis(2500);
 
 async fn switch() -> (Arc<MockSource>, Standby) {
     let source = MockSource::new(1);
-    let primary = Standby::seeded(source.dialer(1)).await;
+    let primary = Standby::seeded(&source, 1).await;
     primary.command(Action::Switch, true).await.expect("switched");
     (source, primary)
 }
 
 fn create_and_delete(store: &MemoryStore) {
     store.put("brief", 1);
-    let deletion = DeleteRangeRequest { key: "brief".into(), ..Default::default() };
-    store.apply(Request::DeleteRange(deletion)).expect("deleted");
-}
-
-fn assert_equal_histories(source: &MockSource, primary: &Standby) {
-    let hash = |store: &MemoryStore| store.reader().hash_kv(Revision(0)).expect("memory works");
-    assert_eq!(hash(&source.members[0]), hash(&primary.store));
-    assert_eq!(primary.state().alarm, "");
+    store.delete("brief");
 }
 
 #[tokio::test(start_paused = true)]
@@ -39,7 +33,7 @@ async fn late_replay_of_a_creation_does_not_bring_back_the_deleted_key() {
     create_and_delete(&primary.store);
     *source.next_txn_delay.lock() = Some(DELAY);
     primary.run().await;
-    assert_equal_histories(&source, &primary);
+    primary.assert_equals(&source);
 }
 
 #[tokio::test(start_paused = true)]
@@ -57,7 +51,7 @@ async fn new_leader_waits_for_a_creation_that_its_predecessor_has_sent() {
             source.members[0].put("brief", 1);
         };
         tokio::join!(primary.run(), predecessor);
-        assert_equal_histories(&source, &primary);
+        primary.assert_equals(&source);
     }
 }
 
@@ -67,5 +61,92 @@ async fn replay_without_a_failure_waits_only_for_the_fence() {
     create_and_delete(&primary.store);
     create_and_delete(&primary.store);
     timeout(Duration::from_secs(4), primary.run()).await.expect_err("it keeps running");
-    assert_equal_histories(&source, &primary);
+    primary.assert_equals(&source);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replay_over_a_distance_keeps_many_revisions_in_flight_and_in_order() {
+    let (source, primary) = switch().await;
+    *source.round_trip.lock() = Duration::from_millis(20);
+    for number in 0..2_000 {
+        let key = format!("key{}", number % 53);
+        if number % 7 == 0 { primary.store.delete(&key) } else { primary.store.put(&key, 1) }
+    }
+    let (began, goal) = (Instant::now(), primary.store.reader().revision());
+    primary.run_until(|| source.members[0].reader().revision() == goal).await;
+    // One revision at a time would take 40 s after the fence.
+    assert!(began.elapsed() < Duration::from_secs(12), "{:?}", began.elapsed());
+    primary.assert_equals(&source);
+}
+
+#[tokio::test(start_paused = true)]
+async fn switch_back_slows_writers_that_are_faster_than_the_replay() {
+    let (source, primary) = switch().await;
+    *source.round_trip.lock() = Duration::from_millis(20);
+    let put = Request::Put(PutRequest { key: "hot".into(), ..Default::default() });
+    // Together these write 2,000 times a second, until the state machine rejects them.
+    let write = || async {
+        while primary.state().phase() == Phase::Primary {
+            if let Ok(ForwardOutcome::NotSent) = primary.follower.forward(&put).await {
+                drop(primary.store.apply(put.clone()));
+            }
+            pass(Duration::from_millis(2)).await;
+        }
+    };
+    let command = primary.command(Action::SwitchBack, false);
+    let steps = async { tokio::join!(command, write(), write(), write(), write()).0 };
+    assert_eq!(primary.run_with(steps).await, Ok(()));
+    assert_eq!((primary.state().phase(), primary.state().write_interval_us), (Phase::Following, 0));
+    primary.assert_equals(&source);
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_compacts_without_its_source_and_gives_up_the_way_back_only_if_it_must() {
+    for (megabytes, gives_up) in [(3, false), (70, true)] {
+        let (source, primary) = switch().await;
+        let outage = async {
+            pass(Duration::from_secs(5)).await;
+            source.conditions.lock()[0] = Condition::Unreachable;
+            (0..megabytes).for_each(|_| primary.store.put("precious", 1 << 20));
+            let (began, revision) = (Instant::now(), primary.store.reader().revision().0);
+            let compaction = Request::Compaction(CompactionRequest { revision, physical: false });
+            let outcome = primary.follower.forward(&compaction).await;
+            assert!(matches!(outcome, Ok(ForwardOutcome::NotSent)) && began.elapsed().is_zero());
+            primary.store.apply(compaction).expect("compacted");
+            pass(Duration::from_secs(10)).await;
+            assert_eq!(primary.state().alarm.contains("has compacted"), gives_up);
+            source.conditions.lock()[0] = Condition::Healthy;
+            pass(Duration::from_secs(10)).await;
+        };
+        primary.run_with(outage).await;
+        if !gives_up {
+            primary.assert_equals(&source);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_revokes_access_without_its_source_and_gives_up_the_way_back() {
+    for (condition, gives_up) in [(Condition::Healthy, false), (Condition::Unreachable, true)] {
+        let (source, primary) = switch().await;
+        primary.run().await;
+        source.conditions.lock()[0] = condition;
+        let deletion = Request::AuthUserDelete(AuthUserDeleteRequest { name: "ann".to_owned() });
+        let (began, outcome) = (Instant::now(), primary.follower.forward(&deletion).await);
+        assert!(began.elapsed() <= Duration::from_secs(2));
+        assert_eq!(matches!(outcome.expect("it is applied"), ForwardOutcome::NotSent), gives_up);
+        assert_eq!(primary.state().alarm.contains("change of users"), gives_up);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_does_not_repeat_a_compaction_of_its_source() {
+    let (source, primary) = switch().await;
+    (0..3).for_each(|_| primary.store.put("precious", 1));
+    primary.run().await;
+    source.members[0].compact();
+    primary.run().await;
+    assert_eq!(primary.store.reader().compacted_revision().0, -1);
+    assert_eq!(primary.state().report.unwrap_or_default().problem, "");
+    assert_eq!(primary.run_with(primary.command(Action::SwitchBack, false)).await, Ok(()));
 }

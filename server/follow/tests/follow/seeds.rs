@@ -8,13 +8,13 @@ use proto::admin::follow_state::Phase;
 use proto::etcdserverpb::{AlarmMember, AlarmType, DeleteRangeRequest};
 use raft_proto::log::command::Request;
 
-use crate::source::{Condition, Damage, MockSource};
+use crate::source::{Condition, Damage, MemoryStore, MockSource};
 use crate::standby::{QUOTA_BYTES, Standby};
 
 /// Returns a standby at revision 2, whose source has written `new` and is compacted at revision 4.
 async fn overtaken_standby() -> (Arc<MockSource>, Standby) {
     let source = MockSource::new(1);
-    let standby = Standby::seeded(source.dialer(1)).await;
+    let standby = Standby::seeded(&source, 1).await;
     source.members[0].put("other", 1);
     source.members[0].put("new", 1);
     source.members[0].compact();
@@ -33,11 +33,60 @@ async fn assert_keeps_its_copy(source: &MockSource, standby: &Standby, reason: &
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_half_imported_snapshot_raises_no_alarm() {
-    let (_source, standby) = overtaken_standby().await;
-    standby.run().await;
-    assert_eq!(standby.state().alarm, "");
-    assert!(standby.has("new"));
+async fn a_standby_that_loses_its_source_in_the_middle_of_a_seed_keeps_its_copy() {
+    let (source, standby) = overtaken_standby().await;
+    let before = standby.store.reader().hash().expect("memory works");
+    standby.run_until(|| standby.state().has_staged_rows).await;
+    source.conditions.lock()[0] = Condition::Stopped;
+    assert!(standby.has("precious") && !standby.has("new"));
+    assert_eq!(standby.store.reopen().hash().ok(), Some(before));
+    assert_eq!(standby.command(Action::Promote, false).await, Ok(()));
+    standby.store.put("later", 1);
+    assert_eq!(standby.store.reopen().key_count(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_seed_yields_the_history_of_the_source_although_some_are_interrupted() {
+    let mut number = 1_u64;
+    let mut below = |limit: u64| {
+        number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (number >> 33) % limit
+    };
+    let source = MockSource::new(1);
+    let (standby, member) = (Standby::seeded(&source, 1).await, &source.members[0]);
+    for round in 0..150 {
+        // A compaction at the next revision leaves no other revision for the tombstones.
+        for (count, compacts) in [(below(6), true), (below(3), false)] {
+            for _ in 0..count {
+                let key = format!("key{}", below(6));
+                if below(3) == 0 { member.delete(&key) } else { member.put(&key, 1 + round) }
+            }
+            if compacts {
+                member.put(&format!("key{}", below(6)), 1);
+                member.compact();
+            }
+        }
+        member.remove_rows(below(30) as usize);
+        standby.store.remove_rows(below(10) as usize);
+        if below(4) == 0 {
+            standby.run_until(|| standby.state().has_staged_rows).await;
+            continue;
+        }
+        standby.run_until(|| standby.store.reader().revision() == member.reader().revision()).await;
+        standby.assert_equals(&source);
+        assert_eq!(standby.store.reader().key_count(), member.reader().key_count());
+    }
+    [&*standby.store, member].iter().for_each(|store| store.remove_rows(10_000));
+    let rows = |store: &MemoryStore| {
+        let mut rows = Vec::new();
+        let exported = store.reopen().export::<store::StorageError>(&mut |name, row| {
+            // Only a tombstone has a longer name.
+            rows.extend((name.len() == 17).then(|| (name.to_vec(), row.to_vec())));
+            Ok(())
+        });
+        exported.map(|_| rows).expect("memory works")
+    };
+    assert_eq!(rows(&standby.store), rows(member));
 }
 
 #[tokio::test(start_paused = true)]

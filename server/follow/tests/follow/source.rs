@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use engram_follow::{FollowError, Result, SourceDialer, SourceSnapshot, StoreLink};
+use engram_follow::{Backlog, FollowError, Result, SourceDialer, SourceSnapshot, StoreLink};
 use futures::stream;
 use parking_lot::Mutex;
 use prost::Message;
+use proto::admin::FollowSource;
 use proto::etcdserverpb as pb;
 use proto::mvccpb::{Event, KeyValue};
 use raft_proto::log::command::Request;
@@ -18,6 +20,7 @@ use raft_proto::log::{Batch, Command, SourceRow};
 use services::codec::FittedCodec;
 use store::engine::Memory;
 use store::{LogId, Reader, ResponseMode, Revision, StorageError, Store, StoreOptions};
+use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::server::Grpc;
@@ -28,29 +31,53 @@ const CLUSTER_ID: u64 = 0xe7cd;
 const DOWNLOAD: Duration = Duration::from_secs(3);
 
 /// A state machine without a log.
-pub(crate) struct MemoryStore(Mutex<Store>);
+pub(crate) struct MemoryStore {
+    store: Mutex<(Store, Arc<Memory>)>,
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) batches: watch::Sender<()>,
+}
 
 impl MemoryStore {
     pub(crate) fn new() -> Self {
-        let store = Store::open(Arc::new(Memory::new()), StoreOptions::default());
-        Self(Mutex::new(store.expect("an empty store opens")))
+        let engine = Arc::new(Memory::new());
+        let store = Store::open(engine.clone(), StoreOptions::default()).expect("it is empty");
+        let (backlog, batches) = (Arc::default(), watch::Sender::new(()));
+        Self { store: Mutex::new((store, engine)), backlog, batches }
     }
 
     pub(crate) fn wipe(&self) {
-        *self.0.lock() = Self::new().0.into_inner();
+        *self.store.lock() = Self::new().store.into_inner();
     }
 
     pub(crate) fn reader(&self) -> Reader {
-        self.0.lock().reader()
+        self.store.lock().0.reader()
+    }
+
+    /// Returns the state that a restart would find.
+    pub(crate) fn reopen(&self) -> Reader {
+        let engine = self.store.lock().1.clone();
+        Store::open(engine, StoreOptions::default()).expect("the state is sound").reader()
+    }
+
+    /// Removes some of the rows that a compaction has superseded.
+    pub(crate) fn remove_rows(&self, steps: usize) {
+        (0..steps).for_each(|_| _ = self.store.lock().0.compact_step(2).expect("memory works"));
     }
 
     pub(crate) fn apply(&self, request: Request) -> Result {
-        let mut store = self.0.lock();
+        let store = &mut self.store.lock().0;
         let at = LogId { term: 1, index: store.position().index + 1 };
         let commands = vec![Command { header: None, request: Some(request) }];
         let batch = Batch { state_machine_version: 1, commands };
         let mut applied = store.apply(at, &batch, ResponseMode::Skip).expect("memory works");
+        self.backlog.push(&applied.events);
+        self.batches.send_replace(());
         applied.outcomes.remove(0).result.map(drop).map_err(|error| error.0.into())
+    }
+
+    pub(crate) fn delete(&self, key: &str) {
+        let request = pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() };
+        self.apply(Request::DeleteRange(request)).expect("the store accepts writes");
     }
 
     pub(crate) fn put(&self, key: &str, bytes: usize) {
@@ -75,6 +102,8 @@ pub(crate) enum Condition {
     Unreachable,
     Paused,
     RejectsLogin,
+    /// The member has come back as a cluster of its own.
+    OtherCluster,
 }
 
 /// A change of the rows of a snapshot.
@@ -92,6 +121,12 @@ pub(crate) struct MockSource {
     pub(crate) is_next_txn_overtaken: Mutex<bool>,
     /// If set, the next call fails with this error.
     pub(crate) next_error: Mutex<Option<Status>>,
+    /// The time that a call takes. Every 40th transaction is overtaken by the next ones.
+    pub(crate) round_trip: Mutex<Duration>,
+    pub(crate) has_v2_keys: AtomicBool,
+    /// The members that were called, with the methods.
+    pub(crate) calls: Mutex<Vec<(usize, String)>>,
+    transactions: AtomicU64,
 }
 
 impl MockSource {
@@ -109,13 +144,33 @@ impl MockSource {
             next_txn_delay: Mutex::default(),
             is_next_txn_overtaken: Mutex::default(),
             next_error: Mutex::default(),
+            round_trip: Mutex::default(),
+            has_v2_keys: false.into(),
+            calls: Mutex::default(),
+            transactions: 0.into(),
         })
     }
 
-    /// Returns the access to the members with the first numbers.
-    pub(crate) fn dialer(self: &Arc<Self>, count: usize) -> Box<dyn SourceDialer> {
-        let endpoints = (0..count).map(|at| at.to_string()).collect();
-        Box::new(MockDialer { source: Arc::clone(self), endpoints })
+    pub(crate) fn dialer(self: &Arc<Self>) -> Box<dyn SourceDialer> {
+        Box::new(MockDialer { source: Arc::clone(self) })
+    }
+
+    /// Carries a call to a member, and its response back. The call cannot be taken back.
+    async fn carry(self: Arc<Self>, at: usize, call: http::Request<Body>) -> http::Response<Body> {
+        let (round_trip, method) = (*self.round_trip.lock(), call.uri().path().to_owned());
+        let is_late = method.ends_with("/Txn")
+            && self.transactions.fetch_add(1, Ordering::Relaxed) % 40 == 39;
+        self.calls.lock().push((at, method));
+        if round_trip.is_zero() {
+            return self.serve(at, call).await;
+        }
+        let response = tokio::spawn(async move {
+            pass(round_trip / 2 + Duration::from_millis(2) * u32::from(is_late)).await;
+            let response = self.serve(at, call).await;
+            pass(round_trip / 2).await;
+            response
+        });
+        response.await.expect("the mock works")
     }
 
     fn serve_txn(
@@ -144,7 +199,8 @@ impl MockSource {
     }
 
     async fn serve(self: &Arc<Self>, at: usize, call: http::Request<Body>) -> http::Response<Body> {
-        if self.conditions.lock()[at] != Condition::Healthy {
+        let condition = self.conditions.lock()[at];
+        if !matches!(condition, Condition::Healthy | Condition::OtherCluster) {
             return Status::unavailable("the connection broke").into_http();
         }
         let error = self.next_error.lock().take();
@@ -153,7 +209,7 @@ impl MockSource {
         }
         let reader = self.members[at].reader();
         let header = Some(pb::ResponseHeader {
-            cluster_id: CLUSTER_ID,
+            cluster_id: CLUSTER_ID + u64::from(condition == Condition::OtherCluster),
             member_id: at as u64 + 1,
             revision: reader.revision().0,
             raft_term: 1,
@@ -176,6 +232,14 @@ impl MockSource {
                 std::future::pending().await
             }
             "KV/Txn" => respond_with(call, |txn| self.serve_txn(at, txn)).await,
+            "KV/Compact" => {
+                let compact = |request| {
+                    let compacted = self.members[at].apply(Request::Compaction(request));
+                    compacted.map_err(|error| Status::out_of_range(error.to_string()))
+                };
+                respond_with(call, compact).await
+            }
+            "/engram.admin.Admin/Follow" => Status::unimplemented("unknown service").into_http(),
             "Maintenance/HashKV" => {
                 let own = reader.hash_kv(Revision(0)).expect("memory works");
                 let (compact_revision, hash_revision) =
@@ -224,7 +288,6 @@ async fn respond_with<Q: Message + Default + 'static, R: Message + 'static>(
 
 struct MockDialer {
     source: Arc<MockSource>,
-    endpoints: Vec<String>,
 }
 
 impl MockDialer {
@@ -235,10 +298,6 @@ impl MockDialer {
 
 #[tonic::async_trait]
 impl SourceDialer for MockDialer {
-    fn endpoints(&self) -> &[String] {
-        &self.endpoints
-    }
-
     async fn connect(&self, endpoint: &str) -> io::Result<()> {
         match self.condition(endpoint) {
             Condition::Stopped => Err(ErrorKind::ConnectionRefused.into()),
@@ -247,9 +306,9 @@ impl SourceDialer for MockDialer {
         }
     }
 
-    async fn dial(&self, endpoint: &str) -> Result<StoreLink> {
+    async fn dial(&self, _: &FollowSource, endpoint: &str) -> Result<StoreLink> {
         match self.condition(endpoint) {
-            Condition::Healthy => {}
+            Condition::Healthy | Condition::OtherCluster => {}
             Condition::Stopped => return Err(Status::unavailable("connection refused").into()),
             Condition::RejectsLogin => return Err(Status::unknown("authentication failed").into()),
             Condition::Unreachable | Condition::Paused => std::future::pending().await,
@@ -257,7 +316,7 @@ impl SourceDialer for MockDialer {
         let (source, at) = (Arc::clone(&self.source), number(endpoint));
         Ok(StoreLink::new(service_fn(move |call: http::Request<Body>| {
             let source = Arc::clone(&source);
-            async move { Ok::<_, Infallible>(source.serve(at, call).await) }
+            async move { Ok::<_, Infallible>(source.carry(at, call).await) }
         })))
     }
 
@@ -286,8 +345,17 @@ impl SourceDialer for MockDialer {
         })
     }
 
-    async fn metrics(&self, _: &str, _: [(&str, &str); 3]) -> Result<[BTreeMap<String, f64>; 3]> {
+    async fn metrics(
+        &self,
+        _: &FollowSource,
+        _: &str,
+        _: [(&str, &str); 3],
+    ) -> Result<[BTreeMap<String, f64>; 3]> {
         Err(FollowError::Rejected("the mock serves no metrics".to_owned()))
+    }
+
+    async fn has_v2_keys(&self, _: &FollowSource, _: &str) -> Result<bool> {
+        Ok(self.source.has_v2_keys.load(Ordering::Relaxed))
     }
 }
 

@@ -3,18 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use engram_follow::{FollowError, Follower, FollowerSettings, LocalMember, Result, SourceDialer};
+use engram_follow::{Follower, FollowerSettings, LocalMember, Result};
 use parking_lot::Mutex;
 use proto::admin::follow_request::Action;
-use proto::admin::{FollowRequest, FollowState};
+use proto::admin::{FollowRequest, FollowSource, FollowState};
 use proto::etcdserverpb::RangeRequest;
-use raft_proto::log::Mirror;
 use raft_proto::log::command::Request;
 use raft_proto::log::mirror::Part;
+use raft_proto::log::{Mirror, StateMachineVersion};
+use store::limits::SUCCESSION_VERSION;
 use store::{HashKv, Revision};
 use tokio::sync::watch;
 
-use crate::source::{MemoryStore, pass};
+use crate::source::{MemoryStore, MockSource, pass};
 
 pub(crate) const QUOTA_BYTES: usize = 100_000;
 
@@ -26,27 +27,28 @@ pub(crate) struct Standby {
 }
 
 impl Standby {
-    /// Creates a standby, and lets it copy its source.
-    pub(crate) async fn seeded(dialer: Box<dyn SourceDialer>) -> Self {
+    /// Creates a standby of the source's first members, and lets it copy the source.
+    pub(crate) async fn seeded(source: &Arc<MockSource>, members: usize) -> Self {
+        let endpoints = (0..members).map(|at| at.to_string()).collect();
         let settings = FollowerSettings {
             cluster_id: 1 << 40,
-            has_source: true,
-            has_credentials: false,
-            forwards_writes: true,
+            source: Some(FollowSource { endpoints, forwards_writes: true, ..Default::default() }),
             compare_interval: Duration::from_secs(600),
             election_timeout: Duration::from_secs(1),
             request_timeout: Duration::from_secs(7),
         };
         let store = Arc::new(MemoryStore::new());
+        let raise = StateMachineVersion { version: SUCCESSION_VERSION };
+        store.apply(Request::StateMachineVersion(raise)).expect("this release has the version");
         let problems = Arc::default();
         let member = OnlyMember {
             problems: Arc::clone(&problems),
             store: Arc::clone(&store),
-            batches: watch::Sender::new(()),
             state_changes: watch::Sender::new(0),
         };
-        let follower = Follower::new(settings, store.reader(), Box::new(member));
-        follower.set_dialer(dialer);
+        let follower =
+            Follower::new(settings, store.reader(), Arc::clone(&store.backlog), Box::new(member));
+        follower.set_dialer(source.dialer());
         let standby = Self { store, problems, follower };
         standby.run().await;
         assert!(standby.has("precious"), "{:?}", standby.state());
@@ -58,13 +60,40 @@ impl Standby {
         drop(tokio::time::timeout(Duration::from_secs(20), self.follower.run()).await);
     }
 
+    /// Runs `steps` beside the background tasks.
+    pub(crate) async fn run_with<T>(&self, steps: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            () = self.follower.run() => panic!("the move has ended"),
+            result = tokio::time::timeout(Duration::from_secs(300), steps) => result.expect("in time"),
+        }
+    }
+
+    /// Runs the background tasks until a condition holds.
+    pub(crate) async fn run_until(&self, holds: impl Fn() -> bool) {
+        let wait = async {
+            while !holds() {
+                pass(Duration::from_millis(10)).await;
+            }
+        };
+        self.run_with(wait).await;
+    }
+
+    /// Checks that this cluster has the history of the source's first member, and no alarm.
+    pub(crate) fn assert_equals(&self, source: &MockSource) {
+        let hash = |it: store::Reader| it.hash_kv(Revision(0)).expect("memory works");
+        assert_eq!(self.state().alarm, "");
+        assert_eq!(hash(self.store.reader()), hash(source.members[0].reader()));
+        assert_eq!(hash(self.store.reopen()), hash(source.members[0].reader()));
+    }
+
     /// Runs a command, and returns the message of its error.
     pub(crate) async fn command(
         &self,
         action: Action,
         force: bool,
     ) -> std::result::Result<(), String> {
-        let request = FollowRequest { action: action.into(), force };
+        let request = FollowRequest { action: action.into(), force, ..Default::default() };
         self.follower.command(request, 0).await.map(drop).map_err(|error| error.to_string())
     }
 
@@ -83,7 +112,6 @@ impl Standby {
 struct OnlyMember {
     problems: Arc<Mutex<Vec<String>>>,
     store: Arc<MemoryStore>,
-    batches: watch::Sender<()>,
     state_changes: watch::Sender<u64>,
 }
 
@@ -98,7 +126,7 @@ impl LocalMember for OnlyMember {
     }
 
     fn batches(&self) -> watch::Receiver<()> {
-        self.batches.subscribe()
+        self.store.batches.subscribe()
     }
 
     fn state_changes(&self) -> watch::Receiver<u64> {
@@ -110,26 +138,19 @@ impl LocalMember for OnlyMember {
     }
 
     async fn propose(&self, request: Request) -> Result {
-        if let Request::Mirror(Mirror {
-            part: Some(part @ (Part::Kept(_) | Part::Events(_))),
-            ..
-        }) = &request
+        if let Request::Mirror(Mirror { part: Some(Part::Stage(_) | Part::Install(_)), .. }) =
+            &request
         {
             // The import takes long enough for the other tasks to see it unfinished.
             pass(Duration::from_secs(1)).await;
-            let in_use_bytes = self.store.reader().sizes().in_use_bytes;
-            if !self.has_space_for(in_use_bytes + part.encoded_len() as u64) {
-                return Err(FollowError::Rejected("the quota is exceeded".to_owned()));
-            }
         }
         let result = self.store.apply(request);
         self.problems.lock().extend(self.store.reader().follow_state().report.map(|it| it.problem));
-        self.batches.send_replace(());
         self.state_changes.send_replace(0);
         result
     }
 
-    fn has_space_for(&self, state_bytes: u64) -> bool {
+    fn has_space_for(&self, state_bytes: u64, _: u64) -> bool {
         state_bytes < QUOTA_BYTES as u64
     }
 

@@ -94,6 +94,9 @@ async fn probe_read(member: &Member, serializable: bool) -> Result<(), ServeErro
         serializable,
         ..Default::default()
     };
+    if !serializable {
+        member.follower.check_current()?;
+    }
     member.range(&Caller::member(), range).await.map(drop)
 }
 
@@ -153,6 +156,12 @@ async fn unhealthy_reason(
         if !excluded.iter().any(|excluded| excluded == name) {
             return Some(format!("ALARM {name}"));
         }
+    }
+    if !serializable
+        && member.follower.forwards_to_full_source()
+        && !excluded.iter().any(|it| it == "NOSPACE")
+    {
+        return Some("ALARM NOSPACE in the source".to_owned());
     }
     // A serializable check is a liveness probe, and a restart does not repair a disk.
     if !serializable && let Some(fault) = member.storage_fault() {

@@ -54,6 +54,11 @@ fn write_following(member: &Member, page: &mut MetricsPage) {
         help,
         lag.complete_at.map_or(0.0, |at| at.elapsed().as_secs_f64()),
     );
+    page.gauge(
+        "engram_follow_stale",
+        "1 while this member may lack recent writes of its source or successor",
+        u8::from(member.follower.check_current().is_err() || state.successor_id != 0),
+    );
     let is_failing = state.report.is_some_and(|report| !report.problem.is_empty());
     page.gauge(
         "engram_follow_failing",

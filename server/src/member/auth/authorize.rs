@@ -121,12 +121,12 @@ impl Member {
             }
             User::Named(username) => {
                 let auth_revision = self.reader().permit_now(&username, call)?;
-                Ok(CallerIdentity { username, auth_revision })
+                Ok(CallerIdentity { username, auth_revision, successor_id: 0 })
             }
             User::Claimed(TokenClaims { username, auth_revision }) => {
                 let requester = AuthCaller { username: &username, auth_revision };
                 self.reader().permit(requester, call)?;
-                Ok(CallerIdentity { username, auth_revision })
+                Ok(CallerIdentity { username, auth_revision, successor_id: 0 })
             }
         }
     }

@@ -23,6 +23,7 @@ pub(crate) struct Caller {
     credential: CallerCredential,
     record: Option<Arc<CallRecord>>,
     author: Option<Arc<str>>,
+    successor_id: u64,
 }
 
 #[derive(Clone)]
@@ -39,7 +40,7 @@ pub(crate) enum CallerCredential {
 
 impl Caller {
     const fn new(credential: CallerCredential) -> Self {
-        Self { credential, record: None, author: None }
+        Self { credential, record: None, author: None, successor_id: 0 }
     }
 
     /// Adds the user on whose behalf the client claims to write. No permission depends on it.
@@ -53,6 +54,12 @@ impl Caller {
 
     pub(crate) fn author(&self) -> &str {
         self.author.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the cluster whose replay the client claims to send, or 0. This keeps a former
+    /// primary from accepting writes by mistake, and grants no permission.
+    pub(crate) fn successor_id(&self) -> u64 {
+        self.successor_id
     }
 
     /// Returns the caller for the member's internal tasks, which is always authorized. Never use it
@@ -71,15 +78,16 @@ impl Caller {
     /// takes precedence over `authorization`, and both over the certificate.
     pub(crate) fn from_headers(headers: &HeaderMap, common_name: Option<&Arc<str>>) -> Self {
         let token = headers.get(metadata::TOKEN).or_else(|| headers.get(metadata::AUTHORIZATION));
-        if let Some(token) = token {
-            return Self::new(CallerCredential::Token(token.clone()));
-        }
-        match common_name {
-            Some(name) if !headers.contains_key(GATEWAY_HEADER) => {
-                Self::new(CallerCredential::CommonName(Arc::clone(name)))
+        let credential = match (token, common_name) {
+            (Some(token), _) => CallerCredential::Token(token.clone()),
+            (None, Some(name)) if !headers.contains_key(GATEWAY_HEADER) => {
+                CallerCredential::CommonName(Arc::clone(name))
             }
-            _ => Caller::anonymous(),
-        }
+            (None, _) => CallerCredential::Anonymous,
+        };
+        let successor = headers.get(metadata::SUCCESSOR).and_then(|it| it.to_str().ok());
+        let successor_id = successor.and_then(|it| u64::from_str_radix(it, 16).ok()).unwrap_or(0);
+        Self { successor_id, ..Self::new(credential) }
     }
 
     /// Returns the caller that the dispatcher stored in the request, or an anonymous caller if it

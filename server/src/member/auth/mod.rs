@@ -55,4 +55,6 @@ pub(crate) struct CallerIdentity {
     pub(crate) username: Arc<str>,
     /// The auth revision at which the user was authenticated, or 0 if there is no user.
     pub(crate) auth_revision: u64,
+    /// The cluster that replays the call into this one, or 0.
+    pub(crate) successor_id: u64,
 }

@@ -55,6 +55,14 @@ pub(crate) async fn run_expiry(member: Arc<Member>) {
                 member.leases().end_term();
                 member.leases().start_term(&member, current).await;
             }
+            // Only its successor ends the leases of a former primary, so they start again.
+            (Some(_), _) if state.successor_id != 0 => {
+                let now = member.leases().clock.now();
+                let has_expired = !member.leases().deadlines.lock().expired(now, 1).is_empty();
+                if has_expired {
+                    member.leases().end_term();
+                }
+            }
             (Some(term), _) => member.leases().scan(&member, term).await,
         }
     }

@@ -20,6 +20,8 @@ pub(super) fn check(examination: &Examination) -> Option<Finding> {
         Finding::bad(CHECK, "this cluster and its source have diverged".to_owned())
     } else if lag_s > LAG_WARNING_S {
         Finding::warning(CHECK, format!("the copy may lack the last {lag_s:.0} s"))
+    } else if highest("engram_follow_stale") > 0.0 {
+        Finding::warning(CHECK, "a member may lack recent writes of the primary".to_owned())
     } else if highest("engram_follow_failing") > 0.0 {
         Finding::warning(CHECK, "the leader cannot update or compare the copy".to_owned())
     } else {

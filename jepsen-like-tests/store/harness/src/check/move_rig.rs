@@ -129,7 +129,7 @@ fn write_credentials(folder: &Path) -> Result<Trust> {
 
 pub(super) async fn command(site: &Site, action: Action, force: bool) -> Result<FollowResponse> {
     let mut admin = AdminClient::new(site.access.dial().await?);
-    let call = admin.follow(FollowRequest { action: action.into(), force });
+    let call = admin.follow(FollowRequest { action: action.into(), force, ..Default::default() });
     let response = tokio::time::timeout(COMMAND_TIMEOUT, call).await?;
     Ok(response.map_err(|status| anyhow!("{action:?}: {}", status.message()))?.into_inner())
 }
