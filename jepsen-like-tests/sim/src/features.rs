@@ -6,7 +6,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 
 use crate::random::Dice;
@@ -91,27 +90,6 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// The features that give a run a second cluster.
-    const WITH_SOURCE: [Self; 2] = [Self::Moves, Self::Standbys];
-
-    /// The features that a run with a second cluster never has.
-    const EXCLUDED_BY_SOURCE: &[Self] = &[
-        Self::Joins,
-        Self::Growth,
-        Self::Updates,
-        Self::Wipes,
-        Self::DamagedDisks,
-        Self::FullDisks,
-        Self::Users,
-        Self::Alarms,
-        Self::Repairs,
-        Self::Spares,
-        Self::Churn,
-        Self::RateLimits,
-        Self::Locks,
-        Self::Inspections,
-    ];
-
     /// Returns the share of the seeds that have this feature, in thousandths.
     fn per_mille(self) -> u32 {
         match self {
@@ -152,17 +130,6 @@ pub struct FeatureOverrides {
 }
 
 impl FeatureOverrides {
-    /// Rejects a request for features that no run can have together.
-    pub fn check(&self) -> Result<()> {
-        let wanted = Vec::from_iter(self.with.iter().chain(self.only.iter().flatten()));
-        match wanted.iter().find(|feature| Feature::EXCLUDED_BY_SOURCE.contains(feature)) {
-            Some(other) if wanted.iter().any(|it| Feature::WITH_SOURCE.contains(it)) => {
-                bail!("a run with moves or standbys cannot have {other}")
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Returns the features of the run with this seed.
     #[must_use]
     pub fn draw(&self, seed: u64) -> BTreeSet<Feature> {
@@ -173,14 +140,8 @@ impl FeatureOverrides {
             Some(only) => only.iter().copied().collect(),
             None => Feature::value_variants().iter().copied().filter(is_drawn).collect(),
         };
-        if self.with.iter().any(|feature| Feature::EXCLUDED_BY_SOURCE.contains(feature)) {
-            features.retain(|feature| !Feature::WITH_SOURCE.contains(feature));
-        }
         features.extend(&self.with);
         features.retain(|feature| !self.without.contains(feature));
-        if Feature::WITH_SOURCE.iter().any(|feature| features.contains(feature)) {
-            features.retain(|feature| !Feature::EXCLUDED_BY_SOURCE.contains(feature));
-        }
         features
     }
 }

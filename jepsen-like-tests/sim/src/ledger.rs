@@ -86,8 +86,10 @@ impl Ledger {
     }
 
     /// Records the further revisions of a source, which its standby must then reproduce.
-    pub(crate) fn copy_revisions(&mut self, source: &Self) {
-        for (_, changes) in source.revisions.range(self.newest() + 1..) {
+    pub(crate) fn copy_revisions(&mut self, source: &Self, last: i64) {
+        for (_, changes) in
+            source.revisions.range(self.newest() + 1..).take_while(|it| *it.0 <= last)
+        {
             self.append(changes.clone());
         }
     }

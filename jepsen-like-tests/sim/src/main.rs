@@ -86,7 +86,6 @@ impl SimArguments {
 
 fn main() -> Result<ExitCode> {
     let arguments = &SimArguments::parse();
-    arguments.features.check()?;
     let slice = Mutex::new(Slice::begin(arguments.limits())?);
     std::thread::scope(|scope| {
         let spawn = |_| scope.spawn(|| run_seeds(arguments, &slice));

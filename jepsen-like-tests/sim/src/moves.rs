@@ -1,7 +1,8 @@
 //! Switches between a cluster and its source again and again, while both have faults.
 //!
-//! Invariants checked: the clients see one store, and both clusters end with the same history. The
-//! source may diverge only after a switch, and only if it has short leases that can expire in it.
+//! Invariants checked: the clients see one store, and both clusters end with the same history. No
+//! write is lost that either cluster has acknowledged. A primary gives up the way back only for a
+//! reason that the reference names.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,20 +12,42 @@ use proto::admin::follow_state::Phase;
 use proto::admin::{FollowRequest, FollowState};
 use tokio::time::{Instant, timeout};
 
-use crate::clock;
-use crate::cluster::SimCluster;
+use crate::cluster::{SimCluster, SimSource};
 use crate::faults::Nemesis;
+use crate::features::Feature;
 use crate::plan::SimPlan;
 use crate::random::Dice;
-use crate::verdict::{LIVENESS_TIMEOUT, write_through};
+use crate::rare::RareState;
+use crate::stalls::pass_before;
+use crate::verdict::{LIVENESS_TIMEOUT, eventually, write_through};
+use crate::{clock, repair, requests};
+
+/// Lets the cluster copy its source at once, if the run needs users or members before its faults.
+/// In other runs, the faults strike the first copy.
+pub(crate) async fn prepare(cluster: &Arc<SimCluster>, plan: &SimPlan) {
+    let Some(source) = &cluster.source else { return };
+    cluster.world.leases.lock().has_source = true;
+    *cluster.world.source.lock() = Some(Arc::clone(&source.cluster.world));
+    let has = |feature| cluster.world.has(feature);
+    if has(Feature::Users)
+        || has(Feature::Growth)
+        || plan.has_spare
+        || repair::destroys_data(cluster)
+    {
+        start_source(&source.cluster).await;
+        let is_copied = || state(cluster).phase() == Phase::Following;
+        eventually(cluster, Instant::now() + LIVENESS_TIMEOUT, "there is no copy", is_copied).await;
+    }
+}
 
 /// Runs the source, its faults and the operator for the time of the faults.
 pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     let Some(source) = &cluster.source else { return };
-    cluster.world.leases.lock().has_source = true;
     let mut dice = cluster.world.dice("moves");
-    source.lost_per_mille.store(1000, Ordering::Relaxed);
-    start_source(&source.cluster).await;
+    if source.cluster.running().is_empty() {
+        source.lost_per_mille.store(1000, Ordering::Relaxed);
+        start_source(&source.cluster).await;
+    }
     source.lost_per_mille.store(*dice.pick(&[0, 0, 2, 10]), Ordering::Relaxed);
     let (mut nemesis, has_faults) = (Nemesis::new(&source.cluster, plan), dice.chance(400));
     let faults = async {
@@ -39,9 +62,44 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
             drop(tokio::join!(request(cluster, action, &mut dice), interrupt_switch(cluster)));
         }
     });
-    let _ = tokio::join!(faults, switches);
+    let end = Instant::now() + plan.chaos;
+    let _ = tokio::join!(
+        faults,
+        switches,
+        write_directly(source, end),
+        cut_members(cluster, source, end)
+    );
     source.lost_per_mille.store(0, Ordering::Relaxed);
     cluster.network.restore_all_links();
+}
+
+/// Writes to the source like a client that was not moved. Only an Engram can reject these writes
+/// after a switch.
+async fn write_directly(source: &SimSource, end: Instant) {
+    let (cluster, mut dice) = (&source.cluster, source.cluster.world.dice("direct writes"));
+    while !source.is_etcd && pass_before(end, dice.millis(1, 300)).await {
+        let Some(process) = cluster.process(dice.below(cluster.size())) else { continue };
+        let value = format!("direct-{}", cluster.world.moment());
+        let mut client = process.kv_of_root();
+        let put = client.put(requests::put("direct", &value, 0));
+        if let Some(Ok(_)) = process.await_response(LIVENESS_TIMEOUT / 10, put).await {
+            source.direct_writes.lock().push(value);
+        }
+    }
+}
+
+/// Cuts one member at a time off from the source.
+pub(crate) async fn cut_members(cluster: &SimCluster, source: &SimSource, end: Instant) {
+    let mut dice = cluster.world.dice(&format!("cuts from the source {}", cluster.world.moment()));
+    while cluster.world.has(Feature::Partitions)
+        && pass_before(end, dice.millis(2_000, 20_000)).await
+    {
+        let member = dice.below(cluster.size());
+        cluster.world.note(format_args!("m{member} is cut off from the source"));
+        source.cut_members.lock().insert(member);
+        pass_before(end, dice.millis(100, 8_000)).await;
+        source.cut_members.lock().clear();
+    }
 }
 
 /// Starts the members of a source, and waits until they serve.
@@ -97,7 +155,8 @@ pub(crate) async fn request(
     clock::pass(dice.millis(10, 1_000)).await;
     let process = cluster.process(dice.below(cluster.size())).ok_or("the member is down")?;
     let mut admin = process.admin();
-    let request = FollowRequest { action: action.into(), force: action != Action::Promote };
+    let force = action != Action::Promote;
+    let request = FollowRequest { action: action.into(), force, ..Default::default() };
     let response = process
         .await_response(LIVENESS_TIMEOUT, admin.follow(request))
         .await
@@ -125,11 +184,8 @@ pub(crate) async fn finish(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         let deadline = Instant::now() + 4 * LIVENESS_TIMEOUT;
         while let Err(error) = request(cluster, action, &mut dice).await {
             let state = state(cluster);
-            if action == Action::SwitchBack
-                && plan.holders > 0
-                && state.phase() == Phase::Primary
-                && !state.alarm.is_empty()
-            {
+            if action == Action::SwitchBack && may_give_up(cluster, plan, &state) {
+                world.reach(RareState::WayBackGivenUp);
                 break;
             }
             if Instant::now() > deadline {
@@ -146,6 +202,28 @@ pub(crate) async fn finish(cluster: &Arc<SimCluster>, plan: &SimPlan) {
             world.report(format_args!("the source has another history after the switch back"));
         }
     }
+    let written =
+        Vec::from_iter(world.ledger.lock().versions(b"direct").iter().map(|kv| kv.value.clone()));
+    let acknowledged = source.direct_writes.lock().clone();
+    if let Some(lost) = acknowledged.iter().find(|it| !written.iter().any(|value| value == *it)) {
+        world.report(format_args!("the source has acknowledged {lost}, which the cluster lacks"));
+    }
+}
+
+/// Returns whether a primary has an alarm that the run explains.
+fn may_give_up(cluster: &SimCluster, plan: &SimPlan, state: &FollowState) -> bool {
+    let (source, has) = (cluster.source.as_deref(), |feature| cluster.world.has(feature));
+    let is_explained = if state.alarm.contains("users") {
+        has(Feature::Users)
+    } else if state.alarm.contains("has compacted") {
+        let replayed = source.map_or(0, |it| it.cluster.world.ledger.lock().newest());
+        let mut processes = cluster.running().into_iter().filter_map(|it| cluster.process(it));
+        processes.any(|it| it.reader().compacted_revision().0 > replayed)
+    } else {
+        // Short leases can expire in etcd.
+        !state.alarm.is_empty() && plan.holders > 0 && source.is_some_and(|it| it.is_etcd)
+    };
+    state.phase() == Phase::Primary && is_explained
 }
 
 /// Describes the first revision that both clusters have, but with different changes.

@@ -264,6 +264,10 @@ impl Observer {
         self.world.check(self.process, noted);
     }
 
+    fn copies_source(&self) -> bool {
+        self.reader.get().is_some_and(|reader| reader.follow_phase().copies_source())
+    }
+
     fn found(&self, what: fmt::Arguments<'_>) {
         self.world.report(format_args!("{}: {what}", self.process));
     }
@@ -271,8 +275,8 @@ impl Observer {
     /// Checks revisions against the ledger, and that they follow the previous revision without a
     /// gap, unless a standby has replaced its copy.
     fn compare(&self, batch: &AppliedBatch) {
-        if let Some(source) = &*self.world.source.lock() {
-            self.world.ledger.lock().copy_revisions(&source.ledger.lock());
+        if let Some(source) = self.world.source.lock().as_ref().filter(|_| self.copies_source()) {
+            self.world.ledger.lock().copy_revisions(&source.ledger.lock(), batch.revision.0);
         }
         let is_replaced = batch.replaces_history();
         for revision in &batch.events {
@@ -329,7 +333,10 @@ impl Publisher for ObservingPublisher {
         let forbidden_before = observer.seen.lock().forbidden;
         observer.check_state();
         let forbidden = observer.seen.lock().forbidden.intersect(forbidden_before);
-        observer.world.check(observer.process, forbidden.check(&batch.events));
+        // The source has decided about a copied revision.
+        if !observer.copies_source() {
+            observer.world.check(observer.process, forbidden.check(&batch.events));
+        }
         observer.compare(batch);
         let followed = observer.world.leases.lock().follow(&batch.events);
         observer.world.check(observer.process, followed);

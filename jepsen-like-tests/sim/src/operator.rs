@@ -57,7 +57,7 @@ pub(crate) async fn start(
         cluster.roster.lock().unrepairable.extend(0..cluster.size());
         changes.add_and_wait(spare).await;
     }
-    OperatorTask::start((!plan.moves).then_some(move |pause| changes.run(pause)))
+    OperatorTask::start(Some(move |pause| changes.run(pause)))
 }
 
 /// Completes all changes of members. All faults must have been healed first.

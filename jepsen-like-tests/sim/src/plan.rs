@@ -134,7 +134,6 @@ impl SimPlan {
     fn with_moves(self, dice: &mut Dice) -> Self {
         Self {
             moves: true,
-            members: 3,
             holders: self.holders * dice.below(2),
             chaos: self.chaos * 3 / 2,
             trial: Trial::Rest,

@@ -64,6 +64,10 @@ pub enum RareState {
     SpareUsed,
     /// A standby fell behind a compaction of its source, and replaced its copy.
     StandbySeededAgain,
+    /// A standby was promoted while it had rows of an unfinished seed.
+    PromotedDuringSeed,
+    /// A primary stopped updating its source, with an alarm.
+    WayBackGivenUp,
     /// The majority served after the faults, while a minority was still broken.
     MinorityStayedBroken,
 }

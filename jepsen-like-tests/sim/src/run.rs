@@ -163,12 +163,15 @@ async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Arc<SimLoad> {
 
 async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
     cluster.start(&cluster.members()).await;
+    moves::prepare(cluster, plan).await;
     administrator::create_users(cluster).await;
     repair::wait_until_prepared(cluster).await;
     let changes = operator::start(cluster, plan).await;
     standby::run(cluster, plan).await;
     if plan.moves && !cluster.world.has(Feature::Moves) {
-        return;
+        changes.pause();
+        operator::finish(changes).await;
+        return standby::lose_source(cluster).await;
     }
     let watchers = Watchers::start(cluster);
     let clients = tokio::spawn(Arc::clone(load).run(plan.clone()));

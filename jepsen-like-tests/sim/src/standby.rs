@@ -1,9 +1,10 @@
 //! Runs a cluster as the standby of a busy source, before any clients of its own start. The source
 //! is written and compacted directly, so a standby that falls behind needs a new snapshot.
 //!
-//! Invariants checked: a standby raises no alarm for a sound source, gives up its copy only for a
-//! complete snapshot, and catches up after the faults. It is never promoted beside a running
-//! source, and never becomes the primary while a member of the source has another history.
+//! Invariants checked: a standby raises no alarm for a sound source, always has a whole copy, and
+//! catches up after the faults, also while its leader is cut off from the source. It is promoted
+//! only after the source is lost, and never becomes the primary while a member of the source has
+//! another history.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,19 +12,19 @@ use std::time::Duration;
 
 use proto::admin::follow_request::Action;
 use proto::admin::follow_state::Phase;
-use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest};
+use proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, RangeRequest};
 use raft_proto::log::command::Request;
 use tokio::time::{Instant, timeout_at};
 
-use crate::cluster::{SimCluster, SimSource};
+use crate::cluster::{SimCluster, SimProcess, SimSource};
 use crate::faults::Nemesis;
 use crate::features::Feature;
-use crate::moves::{request, start_source, state};
+use crate::moves::{cut_members, request, start_source, state};
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::rare::RareState;
 use crate::stalls::pass_before;
-use crate::verdict::{LIVENESS_TIMEOUT, write_through};
+use crate::verdict::{LIVENESS_TIMEOUT, eventually, write_through};
 use crate::{clock, requests};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(5);
@@ -43,7 +44,6 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     let Some(source) = cluster.source.as_deref().filter(|_| world.has(Feature::Standbys)) else {
         return;
     };
-    *world.source.lock() = Some(Arc::clone(&source.cluster.world));
     start_source(&source.cluster).await;
     let mut dice = world.dice("standby");
     let plan =
@@ -61,6 +61,7 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
             nemesis.inject_faults(),
             phase.use_source(),
             phase.cut_links(),
+            cut_members(cluster, source, phase.end),
             phase.break_downloads(),
             phase.stop_members(),
             phase.give_commands()
@@ -73,7 +74,80 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         () = faults => {}
         () = phase.check_states() => {}
     }
-    *world.source.lock() = None;
+}
+
+/// Cuts first the leader and then all members off from the source, switches the source off at some
+/// point of a seed, and promotes the standby.
+pub(crate) async fn lose_source(cluster: &Arc<SimCluster>) {
+    let Some(source) = cluster.source.as_deref() else { return };
+    let (world, mut dice) = (&cluster.world, cluster.world.dice("loss of the source"));
+    let phase = StandbyPhase { cluster, source, end: Instant::now(), has_odd_member: false };
+    let leader = cluster.leader().filter(|_| cluster.running().len() > 1);
+    source.cut_members.lock().extend(leader);
+    for member in cluster.running().into_iter().filter(|it| Some(*it) != leader) {
+        write_through(cluster, member, Instant::now() + LIVENESS_TIMEOUT).await;
+    }
+    source.cut_members.lock().clear();
+    phase.wait_for_copy(&mut dice).await;
+    clock::pass(LIVENESS_TIMEOUT / 3).await;
+
+    let terms = world.ledger.lock().terms();
+    source.is_cut.store(true, Relaxed);
+    StandbyPhase { end: Instant::now() + LIVENESS_TIMEOUT / 2, ..phase }.use_source().await;
+    // A member with a much longer election timeout is the last to notice the loss.
+    if world.ledger.lock().terms() > terms && !world.has(Feature::MixedFlags) {
+        world.report(format_args!("the leader changed, although no member reached the source"));
+    }
+    source.is_cut.store(false, Relaxed);
+    let end = Instant::now() + dice.millis(0, 4_000);
+    while !state(cluster).has_staged_rows && pass_before(end, Duration::from_millis(1)).await {}
+    source.is_cut.store(true, Relaxed);
+    for member in source.cluster.members() {
+        source.cluster.switch_off(member, &mut dice).await;
+    }
+    if dice.chance(500) {
+        for member in cluster.running() {
+            cluster.crash(member, &mut dice).await;
+        }
+        cluster.start(&cluster.down()).await;
+    }
+    promote(cluster, source, &mut dice).await;
+}
+
+/// Promotes a standby whose source is off, and checks that a restart finds the same keys.
+async fn promote(cluster: &Arc<SimCluster>, source: &SimSource, dice: &mut Dice) {
+    let (world, deadline) = (&cluster.world, Instant::now() + LIVENESS_TIMEOUT);
+    let mut had_staged_rows = state(cluster).has_staged_rows;
+    while let Err(error) = request(cluster, Action::Promote, dice).await {
+        if Instant::now() > deadline {
+            return world.report(format_args!("the promotion keeps failing: {error}"));
+        }
+        had_staged_rows = state(cluster).has_staged_rows;
+    }
+    if had_staged_rows {
+        world.reach(RareState::PromotedDuringSeed);
+    }
+    for member in cluster.running() {
+        cluster.stop(member).await;
+    }
+    cluster.start(&cluster.down()).await;
+    let processes = || cluster.running().into_iter().filter_map(|it| cluster.process(it));
+    let is_promoted = || processes().all(|it| it.reader().follow_phase() == Phase::Finished);
+    eventually(cluster, Instant::now() + LIVENESS_TIMEOUT, "a member still follows", is_promoted)
+        .await;
+    let copied = world.ledger.lock().newest();
+    processes().for_each(|process| check_copy(cluster, source, &process, copied));
+}
+
+/// Checks that a member has exactly the keys that the source had at a revision.
+fn check_copy(cluster: &SimCluster, source: &SimSource, process: &SimProcess, revision: i64) {
+    let everything = RangeRequest { range_end: vec![0].into(), ..requests::range("\0") };
+    let stored = process.reader().range(&everything).unwrap_or_default().kvs;
+    let stored = Vec::from_iter(stored.iter().filter_map(|kv| kv.decode().ok()));
+    if !stored.iter().eq(source.cluster.world.ledger.lock().range(&[0], &[0], revision)) {
+        let member = process.observer.process;
+        cluster.world.report(format_args!("{member} has no whole copy of revision {revision}"));
+    }
 }
 
 impl StandbyPhase<'_> {
@@ -177,7 +251,7 @@ impl StandbyPhase<'_> {
             if !state.alarm.is_empty() {
                 drop(request(cluster, Action::Resume, dice).await);
             } else if state.phase() == Phase::Following
-                && cluster.members().into_iter().all(has_all)
+                && cluster.running().into_iter().all(has_all)
             {
                 return;
             }
@@ -192,30 +266,28 @@ impl StandbyPhase<'_> {
     async fn check_states(&self) {
         let world = &self.cluster.world;
         let mut sequence = 0;
-        // The number of complete downloads when the copy became complete, while it is.
-        let mut downloads_at_copy = None;
+        let mut has_copy = false;
         loop {
             clock::pass(SAMPLE_INTERVAL).await;
             let now = state(self.cluster);
+            if has_copy && now.has_staged_rows {
+                world.reach(RareState::StandbySeededAgain);
+            }
             if now.sequence <= sequence {
                 continue;
             }
             if !now.alarm.is_empty() && !self.has_odd_member {
                 world.report(format_args!("a standby of a sound source reports: {}", now.alarm));
             }
-            let downloads = self.source.complete_downloads.load(Relaxed);
-            if now.phase() == Phase::Following {
-                downloads_at_copy.get_or_insert(downloads);
-            } else if let Some(before) =
-                downloads_at_copy.take_if(|_| now.phase() == Phase::Seeding)
-            {
-                world.reach(RareState::StandbySeededAgain);
-                if before == downloads {
-                    world
-                        .report(format_args!("the standby gave up its copy for a broken snapshot"));
-                }
+            if has_copy && now.phase() == Phase::Seeding {
+                world.report(format_args!("the standby gave up its copy"));
             }
-            sequence = now.sequence;
+            for process in
+                self.cluster.running().into_iter().filter_map(|it| self.cluster.process(it))
+            {
+                check_copy(self.cluster, self.source, &process, process.reader().revision().0);
+            }
+            (sequence, has_copy) = (now.sequence, now.phase() != Phase::Seeding);
         }
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct SimWorld {
     pub(crate) trace: Trace,
     pub(crate) findings: Findings,
     pub(crate) ledger: Mutex<Ledger>,
-    /// The world of the source, while the members may skip some of its revisions.
+    /// The world of the source, some of whose revisions a seed skips.
     pub(crate) source: Mutex<Option<Arc<SimWorld>>>,
     pub(crate) leases: Mutex<LeaseBook>,
     pub(crate) features: BTreeSet<Feature>,

@@ -300,7 +300,15 @@ impl SimCluster {
         urls: &[String],
     ) -> Result<(), StartError> {
         let slot = &self.slots[member];
-        *slot.config.lock() = flags::config(&self.world, &self.plan, member, urls).into();
+        let mut config = flags::config(&self.world, &self.plan, member, urls);
+        // An operator may leave out --follow, once the cluster has recorded its source.
+        let mut processes = self.running().into_iter().filter_map(|it| self.process(it));
+        let report = processes.find_map(|it| it.reader().follow_state().report);
+        config
+            .follow
+            .source
+            .take_if(|_| member % 2 == 1 && report.is_some_and(|it| it.source.is_some()));
+        *slot.config.lock() = config.into();
         self.start_one(member).await?;
         *slot.used.lock() = SlotUse::Member;
         Ok(())
@@ -398,7 +406,7 @@ impl SimCluster {
             schedule.enter(|| member.monitor_volume("data", move || Ok(volume.measure())));
         }
         if let Some(source) = &self.source {
-            schedule.enter(|| member.start_following(Some(source.dialer(&observer))));
+            schedule.enter(|| member.start_following(source.dialer(&observer)));
         }
         self.network.attach(schedule.serve_peers(member.peer_handler()), &observer, is_impostor);
         self.world.note(format_args!("{process} runs, revision {}", member.reader().revision()));

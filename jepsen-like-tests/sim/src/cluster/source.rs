@@ -1,6 +1,6 @@
 //! A second simulated cluster that the first one follows, and the links to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
@@ -11,9 +11,11 @@ use futures::stream::{self, BoxStream};
 use http_body_util::{BodyStream, StreamBody};
 use parking_lot::Mutex;
 use prost::Message as _;
+use proto::admin::FollowSource;
+use proto::archive::AuthStatus;
 use proto::etcdserverpb::HashKvResponse;
 use proto::mvccpb::{Event, KeyValue};
-use raft_proto::log::SourceRow;
+use raft_proto::log::{MirroredUsers, SourceRow};
 use services::admin::admin_client::AdminClient;
 use store::StorageError;
 use tonic::Status;
@@ -23,13 +25,15 @@ use tower::ServiceExt as _;
 
 use super::{SimCluster, SimProcess};
 use crate::clock;
+use crate::features::Feature;
 use crate::observer::Observer;
 use crate::plan::SimPlan;
 use crate::random::Dice;
 use crate::schedule::SimService;
 use crate::world::SimWorld;
 
-pub(super) const FLAGS: &str = "--follow=source --forward-writes --follow-compare-interval=3s";
+pub(super) const FLAGS: &str = "--follow=0,1,2 --forward-writes --follow-compare-interval=3s \
+    --follow-user=root --follow-password-file=unused";
 
 pub(crate) struct SimSource {
     pub(crate) cluster: Arc<SimCluster>,
@@ -37,13 +41,16 @@ pub(crate) struct SimSource {
     pub(crate) lost_per_mille: AtomicU32,
     /// Whether all calls and streams to the source fail.
     pub(crate) is_cut: AtomicBool,
+    /// The members of the following cluster whose calls to the source fail.
+    pub(crate) cut_members: Mutex<BTreeSet<usize>>,
+    /// Whether the source lacks the Admin service, and so accepts all writes after a switch.
+    pub(crate) is_etcd: bool,
+    /// The values that the source has acknowledged to its own clients during the switches.
+    pub(crate) direct_writes: Mutex<Vec<String>>,
     /// Whether the snapshots that are requested now break off before their last row.
     pub(crate) breaks_downloads: AtomicBool,
-    /// The number of snapshots that did not break off.
-    pub(crate) complete_downloads: AtomicU32,
     /// A member that reports the hashes of another history, as a diverged member of etcd does.
     pub(crate) odd_member: Mutex<Option<usize>>,
-    endpoints: Vec<String>,
     dice: Mutex<Dice>,
 }
 
@@ -52,15 +59,25 @@ impl SimSource {
         let mut own = SimWorld::new(!world.seed, None, world.trace.clone());
         own.features = world.features.clone();
         own.findings = world.findings.clone();
-        let plan = SimPlan { moves: false, distance_max_ms: 0, ..plan.clone() };
+        // The source has a fixed membership, and no operator of its own.
+        own.features.retain(|it| *it != Feature::Repairs);
+        let plan = SimPlan {
+            moves: false,
+            distance_max_ms: 0,
+            members: 3,
+            joiners: 0,
+            has_spare: false,
+            ..plan.clone()
+        };
         Arc::new(Self {
             cluster: Arc::new(SimCluster::new(&Arc::new(own), &plan)),
             lost_per_mille: 0.into(),
             is_cut: false.into(),
             breaks_downloads: false.into(),
-            complete_downloads: 0.into(),
+            cut_members: Mutex::default(),
+            is_etcd: world.dice("kind of the source").chance(400),
+            direct_writes: Mutex::default(),
             odd_member: Mutex::default(),
-            endpoints: (0..plan.members).map(|member| member.to_string()).collect(),
             dice: Mutex::new(world.dice("links to the source")),
         })
     }
@@ -69,21 +86,36 @@ impl SimSource {
         Box::new(SimDialer { source: Arc::clone(self), caller: Arc::clone(caller) })
     }
 
+    fn is_cut_from(&self, follower: &Observer) -> bool {
+        self.is_cut.load(Ordering::Relaxed)
+            || self.cut_members.lock().contains(&follower.process.member)
+    }
+
     /// Carries a message. It can arrive after its sender has died.
-    async fn carry(&self, from: &Observer, to: &Observer) -> Result<(), &'static str> {
+    async fn carry(
+        &self,
+        from: &Observer,
+        to: &Observer,
+        follower: &Observer,
+    ) -> Result<(), &'static str> {
         let lost_per_mille = self.lost_per_mille.load(Ordering::Relaxed);
         let is_lost = from.is_dead() || self.dice.lock().chance(lost_per_mille);
         let is_late = self.dice.lock().chance(lost_per_mille);
         let latency = self.dice.lock().millis(1, if is_late { 2_500 } else { 3 });
         clock::pass(latency).await;
-        let is_lost = is_lost || to.is_dead() || self.is_cut.load(Ordering::Relaxed);
+        let is_lost = is_lost || to.is_dead() || self.is_cut_from(follower);
         if is_lost { Err("the connection broke") } else { Ok(()) }
     }
 
     /// Carries the messages of a response from a process of the source.
-    fn carry_body(self: Arc<Self>, body: Body, from: Arc<Observer>, is_hash: bool) -> Body {
+    fn carry_body(
+        self: Arc<Self>,
+        body: Body,
+        [from, to]: [Arc<Observer>; 2],
+        is_hash: bool,
+    ) -> Body {
         Body::new(StreamBody::new(BodyStream::new(body).map(move |frame| {
-            if self.is_cut.load(Ordering::Relaxed) {
+            if self.is_cut_from(&to) {
                 return Err(Status::unavailable("the connection broke"));
             }
             let is_odd = is_hash && *self.odd_member.lock() == Some(from.process.member);
@@ -97,7 +129,6 @@ impl SimSource {
         let longest_ms = *dice.pick(&[0, 50, 1_500]);
         let (delay, first_late) = (dice.millis(0, longest_ms), dice.below(rows.len().max(1)));
         let breaks = self.breaks_downloads.load(Ordering::Relaxed);
-        self.complete_downloads.fetch_add(u32::from(!breaks), Ordering::Relaxed);
         Box::new(move || {
             let (early, late) = rows.split_at(first_late);
             let late = match breaks {
@@ -137,16 +168,12 @@ struct SimDialer {
 
 #[tonic::async_trait]
 impl SourceDialer for SimDialer {
-    fn endpoints(&self) -> &[String] {
-        &self.source.endpoints
-    }
-
     async fn connect(&self, endpoint: &str) -> std::io::Result<()> {
         let process = self.source.cluster.process(endpoint.parse().expect("a number"));
         process.map(drop).ok_or_else(|| std::io::ErrorKind::ConnectionRefused.into())
     }
 
-    async fn dial(&self, endpoint: &str) -> follow::Result<StoreLink> {
+    async fn dial(&self, _: &FollowSource, endpoint: &str) -> follow::Result<StoreLink> {
         let process = self.source.cluster.process(endpoint.parse().expect("a number"));
         let (process, dialer) =
             (process.ok_or_else(|| Status::unavailable("it is down"))?, self.clone());
@@ -154,12 +181,15 @@ impl SourceDialer for SimDialer {
             let (Self { source, caller }, process) = (dialer.clone(), Arc::clone(&process));
             // A request that has been sent cannot be taken back.
             let call = tokio::spawn(async move {
-                source.carry(&caller, &process.observer).await?;
+                source.carry(&caller, &process.observer, &caller).await?;
                 let is_hash = request.uri().path().ends_with("/HashKV");
-                let Ok(response) = process.root.clone().oneshot(request).await;
-                source.carry(&process.observer, &caller).await?;
-                let from = Arc::clone(&process.observer);
-                Ok(response.map(|body| source.carry_body(body, from, is_hash)))
+                let Ok(response) = match request.uri().path().starts_with("/engram.") {
+                    true if source.is_etcd => Ok(Status::unimplemented("").into_http()),
+                    _ => process.root.clone().oneshot(request).await,
+                };
+                source.carry(&process.observer, &caller, &caller).await?;
+                let ends = [Arc::clone(&process.observer), caller];
+                Ok(response.map(|body| source.carry_body(body, ends, is_hash)))
             });
             async { call.await.unwrap_or(Err("the call has panicked")) }
         })))
@@ -183,20 +213,34 @@ impl SourceDialer for SimDialer {
                 rows.push(SourceRow { event: Some(event), sub_revision: number(9) as u32 });
                 Ok(())
             });
-        let compacted = head.map_err(|error| Status::unavailable(error.to_string()))?.compacted.0;
+        let head = head.map_err(|error| Status::unavailable(error.to_string()))?;
+        let users = MirroredUsers {
+            users: head.auth.users().cloned().collect(),
+            roles: head.auth.roles().cloned().collect(),
+            status: Some(AuthStatus {
+                enabled: head.auth.enabled(),
+                revision: head.auth.revision(),
+            }),
+            replaces: None,
+        };
         Ok(SourceSnapshot {
-            compacted,
+            compacted: head.compacted.0,
             restored_at: 0,
-            users: Default::default(),
+            users,
             read_rows: self.source.download(rows),
         })
     }
 
     async fn metrics(
         &self,
+        _: &FollowSource,
         _: &str,
         _: [(&str, &str); 3],
     ) -> follow::Result<[BTreeMap<String, f64>; 3]> {
         Err(FollowError::Rejected("the simulation serves no metrics".to_owned()))
+    }
+
+    async fn has_v2_keys(&self, _: &FollowSource, _: &str) -> follow::Result<bool> {
+        Ok(false)
     }
 }
