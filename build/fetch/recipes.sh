@@ -311,6 +311,11 @@ get_seaweedfs() {
   make_link "$home/bin/start-s3" "$cache/peers/bin/start-s3"
 }
 
+get_rclone() {
+  from_conda "$cache/tools/rclone" rclone=1.73.3
+  make_link "$cache/tools/rclone/bin/rclone" "$cache/peers/bin/rclone"
+}
+
 get_linters() { :; }
 
 # Debian 12 has the same version. Without micromamba, another system gets the version of its own package.
