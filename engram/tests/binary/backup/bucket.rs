@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use proto::etcdserverpb as pb;
+use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -242,4 +243,81 @@ async fn a_bucket_that_hangs_delays_no_write_and_is_reported() {
         )
         .await;
     assert!(member.stop(rustix::process::Signal::TERM).await.0.success());
+}
+
+#[tokio::test]
+async fn a_planned_stop_does_not_wait_for_the_retries_of_a_bucket() {
+    const BUSY: &[u8] = b"HTTP/1.1 503 Slow Down\r\nconnection: close\r\ncontent-length: 0\r\n\r\n";
+    static REQUESTS: AtomicUsize = AtomicUsize::new(0);
+    let (shell, silent) = (Shell::new(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let link = Link::with_filter(silent.local_addr().unwrap().port(), |_, _| {
+        REQUESTS.fetch_add(1, Ordering::Relaxed);
+        LinkAction::Reply(BUSY)
+    });
+    let flags = format!("--backup-url=s3://b?endpoint={}", loopback_url(link.await.port));
+    let mut member = shell.member(&[free_ports()], 0, &flags).await;
+    member.put("key", "value").await;
+    wait_until("retries", async || REQUESTS.load(Ordering::Relaxed) > 3).await;
+    // The retries last for two minutes.
+    let stop = member.stop(rustix::process::Signal::TERM);
+    assert!(tokio::time::timeout(Duration::from_secs(60), stop).await.unwrap().0.success());
+}
+
+/// Archives a snapshot of several parts and a later change, and restores them.
+async fn check_large_restore(shell: &Shell, url: &str, variables: &[(&str, &str)]) {
+    let (ports, mut random) = ([free_ports()], StdRng::seed_from_u64(1));
+    let prepare = |line: &str| {
+        let mut command = shell.command(line);
+        command.envs(variables.iter().copied());
+        command
+    };
+    let mut member = shell.member(&ports, 0, "").await;
+    for key in 0..12 {
+        member.put(&key.to_string(), &Alphanumeric.sample_string(&mut random, 1 << 20)).await;
+    }
+    member.stop(rustix::process::Signal::TERM).await;
+    let child = prepare(&format!("{} --backup-url={url}", member_line(&ports, 0))).spawn();
+    let mut member = Server::once_logged(child.expect("it starts"), ports[0], READY).await;
+    let list = format!("backup list {url}");
+    wait_until("a snapshot", async || {
+        run_combined(&mut prepare(&list)).await.1.contains("TIMELINE")
+    })
+    .await;
+    member.put("last", "change").await;
+    member.stop(rustix::process::Signal::TERM).await;
+    let restore = format!("backup restore {url} --keep-revision --data-dir=restored");
+    let (code, output) = run_combined(&mut prepare(&restore)).await;
+    assert_eq!(code, 0, "{output}");
+    assert_eq!(shell.ok("util hashkv restored").await, shell.ok("util hashkv n0.etcd").await);
+}
+
+#[tokio::test]
+#[ignore = "needs seaweedfs"]
+async fn a_large_store_is_restored_from_seaweedfs() {
+    let shell = Shell::new();
+    let (_s3, url) = start_bucket(&shell, Arc::new(AtomicU8::new(WORKS))).await;
+    check_large_restore(&shell, &url, &[]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs rclone"]
+async fn a_large_store_is_restored_from_rclone_with_a_self_signed_certificate() {
+    let (shell, port, key) = (Shell::new(), free_ports(), rcgen::KeyPair::generate().unwrap());
+    let mut wanted = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    // `openssl req -x509` marks its certificate as a CA.
+    wanted.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+    std::fs::write(shell.path("s3.crt"), wanted.self_signed(&key).unwrap().pem()).unwrap();
+    std::fs::write(shell.path("s3.key"), key.serialize_pem()).unwrap();
+    std::fs::create_dir_all(shell.path("s3/backups")).unwrap();
+    let [(_, id), (_, secret)] = CREDENTIALS;
+    let line = format!(
+        "serve s3 s3 --addr=127.0.0.1:{port} --cert=s3.crt --key=s3.key --auth-key={id},{secret} \
+         --config=/dev/null --cache-dir=cache"
+    );
+    let program = rig::peers_with(&["rclone"]).join("rclone");
+    let child = command(&program, &Vec::from_iter(line.split(' '))).current_dir(&shell.0).spawn();
+    let _s3 = Server::once_logged(child.expect("it starts"), port, "Starting s3 server").await;
+    let url = format!("s3://backups/a/b?endpoint=https://127.0.0.1:{port}");
+    shell.fails(&format!("backup list {url}"), "certificate").await;
+    check_large_restore(&shell, &url, &[("SSL_CERT_FILE", "s3.crt")]).await;
 }

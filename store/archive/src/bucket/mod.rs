@@ -2,6 +2,7 @@
 //!
 //! Invariant: a file appears whole or not at all. Must not know: the names or contents of files.
 
+mod s3;
 mod transfer;
 mod url;
 
