@@ -308,3 +308,131 @@ async fn an_undeletion_waits_for_a_restart_of_kubernetes_own_garbage_collector()
     lead("kube-controller-manager", 2099, 2102).await;
     assert_lines(&shell.ok(&undelete("sa/ci --yes")).await, &["Restored 1"]);
 }
+
+/// Returns the names of everything in the namespace `shop` that runs or can start pods.
+async fn list_workloads(kubectl: &Kubectl) -> String {
+    kubectl.ok("-n shop get pods,deployments,replicasets,jobs,widgets -o name").await
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn no_workload_starts_until_all_its_policies_are_back() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    create_widget(&kubectl).await;
+    kubectl.ok("create namespace shop").await;
+    kubectl.until("-n shop get serviceaccounts", "default").await;
+    for line in [
+        "run bare --image=a",
+        "create deployment web --image=a",
+        "rollout status deployment/web",
+        "create job once --image=a -- sleep 3000",
+        "create configmap settings",
+        "create quota q --hard=pods=9",
+    ] {
+        kubectl.ok(&format!("-n shop {line}")).await;
+    }
+    let uid = kubectl.ok("-n shop get deployment web -o jsonpath={.metadata.uid}").await;
+    let objects = format!(
+        "{{apiVersion: example.com/v1, kind: Widget, metadata: {{name: w, namespace: shop}}}}\n---
+        {{apiVersion: v1, kind: LimitRange, metadata: {{name: l, namespace: shop}},
+        spec: {{limits: [{{type: Container, default: {{cpu: 1m}}}}]}}}}\n---
+        {{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, spec: {{podSelector: {{}}}},
+        metadata: {{name: deny, namespace: shop, ownerReferences:
+        [{{apiVersion: apps/v1, kind: Deployment, name: web, uid: {uid}}}]}}}}"
+    );
+    apply(&kubectl, &objects).await;
+    kubectl.ok("delete namespace shop").await;
+
+    let closed = free_ports();
+    let mut broken = vec!["resourcequotas", "limitranges", "networkpolicies"];
+    while let Some(first) = broken.last() {
+        let webhook = format!(
+            "{{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration,
+            metadata: {{name: down}}, webhooks: [{{name: {first}.example.com, sideEffects: None,
+            admissionReviewVersions: [v1], clientConfig: {{url: 'https://127.0.0.1:{closed}'}},
+            rules: [{{apiGroups: ['*'], apiVersions: ['*'], operations: [CREATE],
+            resources: {broken:?}}}]}}]}}"
+        );
+        apply(&kubectl, &webhook).await;
+        kubectl.until("create quota probe --dry-run=server", &format!("{first}.example.com")).await;
+        let (is_ok, output) = shell.run("past undelete ns shop --yes").await;
+        assert!(!is_ok, "{output}");
+        assert_lines(&output, &[&format!("deployments.apps/web*it waits for {first}")]);
+        assert_eq!(list_workloads(&kubectl).await, "", "{output}");
+        kubectl.ok("-n shop get configmap settings").await;
+        broken.pop();
+    }
+    kubectl.ok("delete validatingwebhookconfiguration down").await;
+    kubectl.until("create quota probe --dry-run=server", "created").await;
+    shell.ok("past undelete ns shop --yes").await;
+    let all = ["pod/bare", "deployment.apps/web", "replicaset", "job.batch/once", "widget"];
+    assert_lines(&list_workloads(&kubectl).await, &all);
+    assert_lines(&kubectl.ok("-n shop get networkpolicy deny -o yaml").await, &[&uid]);
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn workloads_wait_for_lost_settings_and_for_a_policy_that_the_user_may_not_read() {
+    let shell = Shell::new();
+    let (dev, kubectl) = shell.dev().await;
+    let label = "label namespace shop pod-security.kubernetes.io/enforce=baseline";
+    let patch = r#"-n shop patch sa default -p {"automountServiceAccountToken":false}"#;
+    kubectl.ok("create namespace shop").await;
+    kubectl.ok(label).await;
+    kubectl.until(patch, "patched").await;
+    kubectl.ok("-n shop create quota q --hard=pods=9").await;
+    kubectl.ok("-n shop create deployment web --image=a").await;
+    kubectl.ok("delete namespace shop").await;
+    kubectl.ok("create namespace shop").await;
+    kubectl.until("-n shop get serviceaccounts", "default").await;
+
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: a},
+        rules: [{apiGroups: [past.engram.dev, apps], resources: ['*'], verbs: ['*']},
+        {apiGroups: [''], resources: [namespaces, serviceaccounts], verbs: ['*']}]}";
+    apply(&kubectl, role).await;
+    kubectl
+        .ok("create clusterrolebinding a --clusterrole=a --serviceaccount=default:default")
+        .await;
+    let token = format!("{{token: {}}}", kubectl.default_token().await.trim());
+    kubectl.as_user(dev.port + 300, "ann", &token).until("auth can-i get sts", "yes").await;
+    let undelete = "past undelete ns shop --yes --kubeconfig=dev/ann";
+    shell.fails(undelete, "must set pod-security.kubernetes.io/enforce again").await;
+    kubectl.ok(label).await;
+    shell.fails(undelete, "must set automountServiceAccountToken again").await;
+    kubectl.ok(patch).await;
+    shell.fails(undelete, "waits for a dependent that you may not read").await;
+    assert_eq!(kubectl.ok("-n shop get deployments,replicasets -o name").await, "");
+    shell.ok("past -n shop undelete quota/q --yes").await;
+    shell.ok(undelete).await;
+    kubectl.ok("-n shop get deployment web").await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn a_service_with_several_ports_keeps_those_that_are_free() {
+    let shell = Shell::new();
+    let (_dev, kubectl) = shell.dev().await;
+    let service =
+        "{apiVersion: v1, kind: Service, metadata: {name: dns}, spec: {type: LoadBalancer,
+        externalTrafficPolicy: Local, healthCheckNodePort: 30003, ports: [
+        {name: a, port: 53, nodePort: 30001}, {name: b, port: 53, protocol: UDP, nodePort: 30001},
+        {name: c, port: 80, nodePort: 30002}]}}";
+    apply(&kubectl, service).await;
+    let read = async || {
+        let path = "{..nodePort},{..healthCheckNodePort}";
+        let text = kubectl.ok(&format!("get service dns -o jsonpath={path}")).await;
+        Vec::from_iter(text.split([' ', ',']).map(str::to_owned))
+    };
+    for (taken, changed) in [("30001", &[0, 1][..]), ("30003", &[3])] {
+        let before = read().await;
+        kubectl.ok("delete service dns").await;
+        let rival = format!("create service nodeport r{taken} --tcp=80 --node-port={taken}");
+        kubectl.until(&rival, "created").await;
+        let output = shell.ok("past undelete service/dns --yes").await;
+        assert_lines(&output, &[&format!("new node ports in place of {taken}")]);
+        let after = read().await;
+        assert_eq!(Vec::from_iter((0..4).filter(|at| before[*at] != after[*at])), changed);
+        assert_eq!(after[0], after[1]);
+    }
+}

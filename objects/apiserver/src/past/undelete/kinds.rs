@@ -1,8 +1,11 @@
 //! The rules of an undeletion that depend on an object's kind.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use api_base::status::{Reason, Status};
 use api_base::tables::read::{items, text};
-use registry::{Registry, object};
+use registry::{IpFamily, Registry, ServedResource, object};
+use resources::core::service::addresses::ServiceAddresses;
 use resources::core::service::node_ports::taken_ports;
 use schema::Value;
 use values::selector::LabelSelector;
@@ -35,6 +38,14 @@ const LAST: [&str; 9] = [
     "cronjobs",
     "jobs",
 ];
+/// The groups in which every kind restricts pods.
+const POLICY_GROUPS: [&str; 4] =
+    ["admissionregistration.k8s.io", "constraints.gatekeeper.sh", "policy", "security.istio.io"];
+/// The label by which a namespace restricts its pods.
+const POD_SECURITY_LABEL: &str = "pod-security.kubernetes.io/enforce";
+/// The number of random cluster IPs that are tried for a Service whose own is taken.
+const ADDRESSES_TRIED_MAX: usize = 100;
+const NEW_IP: &str = "it has a new cluster IP";
 /// A claim with these annotations counts as bound.
 const BINDING_ANNOTATIONS: [&str; 3] =
     ["pv.kubernetes.io/", "volume.kubernetes.io/", "volume.beta.kubernetes.io/storage-provisioner"];
@@ -44,17 +55,52 @@ const BINDING_ANNOTATIONS: [&str; 3] =
 pub(super) fn rank(key: &ObjectKey<'_>, has_runs: bool) -> usize {
     let find = |plurals: &[&str]| plurals.iter().position(|plural| key.is(plural));
     let late = find(&LAST).or(has_runs.then_some(LAST.len()));
-    find(&FIRST).unwrap_or(FIRST.len() + late.map_or(0, |at| at + 1))
+    let middle = usize::from(!is_policy(key));
+    find(&FIRST).unwrap_or(FIRST.len() + late.map_or(middle, |at| at + 2))
+}
+
+/// Returns whether an object restricts pods. A custom kind shows that only by its name.
+pub(super) fn is_policy(key: &ObjectKey<'_>) -> bool {
+    key.is("limitranges")
+        || key.plural.ends_with("policies")
+        || key.plural.ends_with("quotas")
+        || POLICY_GROUPS.contains(&key.group)
+}
+
+/// Returns whether an object can start pods, or belongs to the rollout of one that does. An
+/// operator can start pods for any custom object.
+pub(super) fn is_workload(key: &ObjectKey<'_>) -> bool {
+    !is_policy(key)
+        && (key.built_in.is_none() || runs_for_owner(key) || LAST.iter().any(|it| key.is(it)))
+}
+
+/// Returns the name of the setting by which an object that is no policy restricts pods, if the
+/// former version has that setting and `live` does not.
+pub(super) fn find_lost_restriction(
+    key: &ObjectKey<'_>,
+    former: &Value,
+    live: &Value,
+) -> Option<&'static str> {
+    if key.is("namespaces") {
+        let [former, live] = [former, live].map(|it| &it["metadata"]["labels"][POD_SECURITY_LABEL]);
+        (former.is_string() && former != "privileged" && live.is_null())
+            .then_some(POD_SECURITY_LABEL)
+    } else if key.is("serviceaccounts") {
+        let field = "automountServiceAccountToken";
+        (former[field] == false && live[field].is_null()).then_some(field)
+    } else {
+        None
+    }
 }
 
 /// Returns whether an object is created before its owners, and gets its references to them
 /// afterwards. Their controllers would otherwise replace it at once: with an empty volume, a new
-/// password, a second run or the wrong step of a rollout.
+/// password, a second run or the wrong step of a rollout. A policy must precede its owners' pods.
 pub(super) fn precedes_owners(key: &ObjectKey<'_>, value: &Value) -> bool {
     let owners = items(value, "metadata.ownerReferences");
-    (holds_data(key) || runs_for_owner(key) || is_container(key))
-        && !owners.is_empty()
-        && owners.iter().all(|owner| owner["kind"] != "Pod")
+    let would_be_replaced = (holds_data(key) || runs_for_owner(key) || is_container(key))
+        && owners.iter().all(|owner| owner["kind"] != "Pod");
+    !owners.is_empty() && (would_be_replaced || is_policy(key))
 }
 
 /// Returns whether an object's owners must wait if it cannot be restored.
@@ -207,11 +253,6 @@ pub(super) async fn prepare(
             "it is deleted again if it exceeds its owner's history limit"
         }
         Some("serviceaccounts") => "its unexpired tokens work again",
-        // A dry run does not notice that an address is taken.
-        Some("services") if has_taken_address(registry, value).await? => {
-            remove(&mut value["spec"], &["clusterIP", "clusterIPs"]);
-            "it has a new cluster IP"
-        }
         Some("services") if text(value, "spec.type") == "LoadBalancer" => {
             "its external address may change"
         }
@@ -221,18 +262,6 @@ pub(super) async fn prepare(
         _ => "",
     };
     Ok(note.to_owned())
-}
-
-async fn has_taken_address(registry: &Registry, service: &Value) -> Result<bool, Status> {
-    let Some(addresses) = registry.resource("networking.k8s.io", "v1", "ipaddresses") else {
-        return Ok(false);
-    };
-    for address in items(service, "spec.clusterIPs").iter().filter_map(Value::as_str) {
-        if registry.get_latest(&addresses, "", address).await?.is_some() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 /// Takes the pods that a Job has left behind out of its counts. It adopts and counts them again.
@@ -323,45 +352,98 @@ fn is_erased_on_release(volume: &Value) -> bool {
     text(volume, "spec.persistentVolumeReclaimPolicy") != "Retain"
 }
 
-/// Removes the health check port of a Service if that is not available. It is checked in advance,
-/// because its allocation fails with a server error that names no field.
-pub(super) async fn give_up_health_port(
-    registry: &Registry,
-    key: &ObjectKey<'_>,
-    value: &mut Value,
-) -> Result<Option<&'static str>, Status> {
-    let Some(services) = key.built_in.filter(|_| key.is("services")) else { return Ok(None) };
-    let port = value["spec"]["healthCheckNodePort"].as_u64().and_then(|it| u16::try_from(it).ok());
-    let Some(port) = port else { return Ok(None) };
-    let (taken, _) = taken_ports(registry, services).await?;
-    if registry.node_ports().ports().contains(&port) && !taken.contains(&port) {
-        return Ok(None);
-    }
-    remove(&mut value["spec"], &["healthCheckNodePort"]);
-    Ok(Some("it has a new health check port"))
+/// The cluster IPs and node ports that the Services of an undeletion had.
+#[derive(Default)]
+pub(super) struct FormerAddresses {
+    ips: BTreeSet<String>,
+    ports: BTreeSet<u16>,
 }
 
-/// Removes the address or the ports of a Service that `error` reports as taken. Returns `None` if
-/// nothing changes.
-pub(super) fn give_up_allocation(
-    key: &ObjectKey<'_>,
-    value: &mut Value,
-    error: &Status,
-) -> Option<&'static str> {
-    if !key.is("services") || error.reason != Reason::Invalid {
-        return None;
+impl FormerAddresses {
+    pub(super) fn add(&mut self, service: &Value) {
+        let ServiceAddresses { addresses, ports } = ServiceAddresses::of(service);
+        self.ips.extend(addresses);
+        self.ports.extend(ports);
     }
-    let causes = &error.details.as_ref()?.causes;
-    let spec = &mut value["spec"];
-    if causes.iter().any(|it| it.field.starts_with("spec.clusterIP")) {
-        return remove(spec, &["clusterIP", "clusterIPs"]).then_some("it has a new cluster IP");
+
+    /// Replaces each node port of a Service that is not available, and returns a note if there is
+    /// any. The allocator is not left to choose, because it could take another former port.
+    pub(super) async fn replace_ports(
+        &self,
+        registry: &Registry,
+        services: &ServedResource,
+        service: &mut Value,
+    ) -> Result<Option<String>, Status> {
+        let mut lost = ServiceAddresses::of(service).ports;
+        if lost.is_empty() {
+            return Ok(None);
+        }
+        let (range, (taken, _)) = (registry.node_ports(), taken_ports(registry, services).await?);
+        let own = lost.clone();
+        lost.retain(|port| taken.contains(port) || !range.ports().contains(port));
+        let free = range.candidates(registry.seams().entropy.next()).filter(|port| {
+            !taken.contains(port) && !own.contains(port) && !self.ports.contains(port)
+        });
+        let new = BTreeMap::from_iter(lost.into_iter().map(u64::from).zip(free));
+        let replace = |port: Option<&mut Value>| {
+            if let Some(port) = port
+                && let Some(new) = port.as_u64().and_then(|old| new.get(&old))
+            {
+                *port = (*new).into();
+            }
+        };
+        replace(service["spec"].get_mut("healthCheckNodePort"));
+        let entries = service["spec"].get_mut("ports").and_then(Value::as_array_mut);
+        entries.into_iter().flatten().for_each(|entry| replace(entry.get_mut("nodePort")));
+        let old = Vec::from_iter(new.keys().map(u64::to_string)).join(", ");
+        Ok((!new.is_empty()).then(|| format!("it has new node ports in place of {old}")))
     }
-    let ports = spec
-        .get_mut("ports")
-        .and_then(Value::as_array_mut)
-        .filter(|_| causes.iter().any(|it| it.field.ends_with(".nodePort")))?;
-    let had_ports = ports.iter_mut().fold(false, |had, port| had | remove(port, &["nodePort"]));
-    (had_ports | remove(spec, &["healthCheckNodePort"])).then_some("it has new node ports")
+
+    /// Replaces each cluster IP of a Service that is taken, which a dry run would not notice, and
+    /// returns a note if there is any.
+    pub(super) async fn replace_ips(
+        &self,
+        registry: &Registry,
+        service: &mut Value,
+    ) -> Result<Option<String>, Status> {
+        let claims = registry.resource("networking.k8s.io", "v1", "ipaddresses");
+        let (Some(claims), Some(ranges)) = (claims, registry.service_ranges()) else {
+            return Ok(None);
+        };
+        let (spec, mut note) = (&mut service["spec"], None);
+        'former: for (at, old) in items(spec, "clusterIPs").to_vec().iter().enumerate() {
+            let old = old.as_str().unwrap_or_default();
+            let Some(range) = IpFamily::of_text(old).and_then(|it| ranges.get(it)) else {
+                continue;
+            };
+            if registry.get_latest(&claims, "", old).await?.is_none() {
+                continue;
+            }
+            note = Some(NEW_IP.to_owned());
+            for new in range.candidates(registry.seams().entropy.next()).take(ADDRESSES_TRIED_MAX) {
+                let new = new.to_string();
+                if !self.ips.contains(&new)
+                    && registry.get_latest(&claims, "", &new).await?.is_none()
+                {
+                    spec["clusterIPs"][at] = new.into();
+                    spec["clusterIP"] = spec["clusterIPs"][0].clone();
+                    continue 'former;
+                }
+            }
+            remove(spec, &["clusterIP", "clusterIPs"]);
+            break;
+        }
+        Ok(note)
+    }
+}
+
+/// Leaves the cluster IPs of a Service to the allocator if `error` rejects them, as it does outside
+/// today's ranges. Returns a note unless nothing changes.
+pub(super) fn give_up_ips(service: &mut Value, error: &Status) -> Option<String> {
+    let causes = &error.details.as_ref().filter(|_| error.reason == Reason::Invalid)?.causes;
+    let is_rejected = causes.iter().any(|it| it.field.starts_with("spec.clusterIP"));
+    (is_rejected && remove(&mut service["spec"], &["clusterIP", "clusterIPs"]))
+        .then(|| NEW_IP.to_owned())
 }
 
 /// Removes fields, and returns whether there was any.

@@ -4,8 +4,8 @@
 //! so no live object is overwritten. Owners precede their dependents, and keep their UIDs, so the
 //! garbage collector leaves the dependents alone. Repeating a request is safe. `kinds` has the
 //! exceptions: objects that precede their owners, and the new `default` ServiceAccount of a
-//! restored namespace, which gets the former settings. A write with an unknown outcome ends the
-//! undeletion.
+//! restored namespace, which gets the former settings. No workload is created while one of the
+//! policies is missing. A write with an unknown outcome ends the undeletion.
 
 mod collector;
 mod create;
@@ -51,26 +51,18 @@ impl PastReader<'_> {
         let named = request.object.named_key(&self.layout);
         let candidates = self.list_deleted(&journal, &deletion).await?;
         let mut undeletion =
-            Undeletion::new(self, &journal, &deletion.key, &candidates, request.dry_run);
+            Undeletion::new(self, &journal, &deletion.key, &candidates, request.dry_run).await;
         let (mut results, mut notes, mut is_partial) = (Vec::new(), journal.notes.clone(), false);
         notes.extend(self.check_collector(&candidates, request.dry_run).await?);
         for candidate in &candidates {
             let key = candidate.key;
             if !self.may_show(&key, named.as_deref()).await? {
                 is_partial = true;
-                undeletion.leave_out(candidate).await?;
+                undeletion.leave_out(candidate, &Value::Null).await;
                 continue;
             }
             self.audit_read(&key, candidate.version.revision, &Value::Null).await?;
-            let restored = async {
-                let value = self.decode(&journal, &key, candidate.version).await?;
-                if let Some(reason) = kinds::find_reason_to_skip(&key, &value) {
-                    return Err(Obstacle::Skipped(reason.to_owned()));
-                }
-                let earlier = self.find_earlier_attempt(&journal, candidate, &deletion).await;
-                undeletion.restore(candidate, value, earlier).await
-            };
-            let (action, note) = match restored.await {
+            let (action, note) = match undeletion.restore(candidate, &deletion).await {
                 Ok(note) => (if request.dry_run { "restore" } else { "restored" }, note),
                 Err(Obstacle::Exists) => ("exists", kinds::describe_kept(&key).to_owned()),
                 Err(Obstacle::Skipped(reason)) => ("skip", reason),

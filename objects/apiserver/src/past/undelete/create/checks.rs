@@ -20,7 +20,7 @@ impl Undeletion<'_> {
     ) -> Result<(), Obstacle> {
         for owner in items(value, "metadata.ownerReferences") {
             if let Some(planned) = self.planned.get(text(owner, "uid"))
-                && self.try_owner(planned).await.is_ok()
+                && self.try_ahead(planned).await.is_ok()
             {
                 return Ok(());
             }
@@ -28,7 +28,8 @@ impl Undeletion<'_> {
         self.check_namespace_and_owners(key, value).await
     }
 
-    async fn try_owner(
+    /// Checks in a dry run that a later object can be restored.
+    pub(super) async fn try_ahead(
         &self,
         Candidate { key, version, .. }: &Candidate<'_>,
     ) -> Result<(), Obstacle> {

@@ -1,6 +1,7 @@
 //! Creates the objects of one undeletion, or tries them in a dry run.
 
 mod checks;
+mod policies;
 mod writes;
 
 use std::collections::{HashMap, HashSet};
@@ -19,10 +20,10 @@ use values::selector::LabelSelector;
 use super::super::PastReader;
 use super::super::access::ObjectVerb;
 use super::super::keys::ObjectKey;
-use super::plan::{Candidate, EarlierAttempt};
+use super::plan::{Candidate, Deletion, EarlierAttempt};
 use super::{kinds, shorten_note};
 
-/// How long a restored definition may take to be served, and a quota to be counted.
+/// How long a restored definition may take to be served, and a policy to be enforced.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time for all dry runs of a preview, so that slow webhooks cannot keep it from finishing.
@@ -52,6 +53,11 @@ pub(super) struct Undeletion<'a> {
     planned: HashMap<&'a str, &'a Candidate<'a>>,
     /// The claims and Secrets that could not be restored.
     failed: Vec<&'a Candidate<'a>>,
+    /// The policies for which workloads wait, each with the rest of a sentence about its problem.
+    missing_policies: Vec<(ObjectKey<'a>, String)>,
+    /// The quotas that have been neither restored nor tried yet.
+    untried_quotas: Vec<&'a Candidate<'a>>,
+    former_addresses: kinds::FormerAddresses,
     dry_run: bool,
     began: Instant,
     /// The namespace and the accounts that a preview would restore, which admission looks up.
@@ -71,7 +77,7 @@ pub(super) struct Undeletion<'a> {
 }
 
 impl<'a> Undeletion<'a> {
-    pub(super) fn new(
+    pub(super) async fn new(
         reader: &'a PastReader<'a>,
         journal: &'a Journal,
         named: &'a str,
@@ -81,12 +87,20 @@ impl<'a> Undeletion<'a> {
         let (failed, assumed, restored, containers, unowned) = Default::default();
         let (planned, began) =
             (all.iter().map(|it| (&*it.identities[0], it)).collect(), Instant::now());
+        let mut former_addresses = kinds::FormerAddresses::default();
+        for Candidate { key, version, .. } in all.iter().filter(|it| it.key.is("services")) {
+            // A Service that cannot be decoded is reported in its turn.
+            former_addresses.add(&reader.decode(journal, key, version).await.unwrap_or_default());
+        }
         Self {
             reader,
             journal,
             named,
             planned,
             failed,
+            missing_policies: Vec::new(),
+            untried_quotas: all.iter().filter(|it| it.key.is("resourcequotas")).collect(),
+            former_addresses,
             dry_run,
             began,
             assumed,
@@ -103,25 +117,60 @@ impl<'a> Undeletion<'a> {
     pub(super) async fn restore(
         &mut self,
         candidate: &'a Candidate<'a>,
-        value: Value,
-        earlier: Option<EarlierAttempt<'_>>,
+        deletion: &Deletion,
     ) -> Result<String, Obstacle> {
         let key = &candidate.key;
-        match earlier {
+        let former = match self.reader.decode(self.journal, key, candidate.version).await {
+            Ok(former) => former,
+            Err(status) => {
+                self.leave_out(candidate, &Value::Null).await;
+                return Err(status.into());
+            }
+        };
+        if let Some(reason) = kinds::find_reason_to_skip(key, &former) {
+            return Err(Obstacle::Skipped(reason.to_owned()));
+        }
+        let result = match self.reader.find_earlier_attempt(self.journal, candidate, deletion).await
+        {
             Some(EarlierAttempt::DeletedAgain(deletion)) => {
+                // A user has chosen to do without the object, so no workload waits for it.
+                self.forget_policy(key);
                 let time = format_time(deletion.time_ms);
                 let reason = format!("it was deleted again at {time}: undelete it by its name");
                 return Err(Obstacle::Skipped(reason));
             }
             Some(EarlierAttempt::Unowned(uid))
-                if self.check_owners_return(key, &value).await.is_ok() =>
+                if self.check_owners_return(key, &former).await.is_ok() =>
             {
-                self.reader.request(ObjectVerb::Patch, key).check().await?;
-                self.attach_later(key, &uid, &value["metadata"]["ownerReferences"]);
-                return Ok("it is back already, and only lacks its owner references".to_owned());
+                self.complete_earlier_attempt(key, &uid, &former).await
             }
-            _ => {}
+            _ => self.create_or_configure(key, former.clone()).await,
+        };
+        match result {
+            Err(Obstacle::Unknown(_)) => {}
+            Err(Obstacle::Failed(_)) => self.leave_out(candidate, &former).await,
+            Ok(_) if self.dry_run => self.forget_policy(key),
+            _ => self.review_policy(key, &former).await,
         }
+        result
+    }
+
+    async fn complete_earlier_attempt(
+        &mut self,
+        key: &ObjectKey<'a>,
+        uid: &str,
+        former: &Value,
+    ) -> Result<String, Obstacle> {
+        self.reader.request(ObjectVerb::Patch, key).check().await?;
+        self.attach_later(key, uid, &former["metadata"]["ownerReferences"]);
+        Ok("it is back already, and only lacks its owner references".to_owned())
+    }
+
+    async fn create_or_configure(
+        &mut self,
+        key: &ObjectKey<'a>,
+        value: Value,
+    ) -> Result<String, Obstacle> {
         let settings = kinds::settings_of_default(key, &value)
             .filter(|_| self.containers.contains(key.namespace) && !self.dry_run);
         match (self.create_again(key, value).await, settings) {
@@ -129,20 +178,18 @@ impl<'a> Undeletion<'a> {
                 self.patch(key, &settings).await?;
                 Ok("a controller has created it first, so its former tokens do not work".to_owned())
             }
-            (failure @ Err(Obstacle::Failed(_)), _) if kinds::holds_data(key) => {
-                self.failed.push(candidate);
-                failure
-            }
             (result, _) => result,
         }
     }
 
-    /// Records an object that the user may not read.
-    pub(super) async fn leave_out(&mut self, candidate: &'a Candidate<'a>) -> Result<(), Status> {
-        if kinds::holds_data(&candidate.key) && !self.exists(candidate.key.key).await? {
+    /// Records an object that is not restored, for the objects that need it. `former` is null if
+    /// the user may not read it, or it cannot be decoded.
+    pub(super) async fn leave_out(&mut self, candidate: &'a Candidate<'a>, former: &Value) {
+        let key = &candidate.key;
+        self.review_policy(key, former).await;
+        if kinds::holds_data(key) && !self.exists(key.key).await.unwrap_or(false) {
             self.failed.push(candidate);
         }
-        Ok(())
     }
 
     fn attach_later(&mut self, key: &ObjectKey<'a>, uid: &str, owners: &Value) {
@@ -180,6 +227,9 @@ impl<'a> Undeletion<'a> {
         key: &ObjectKey<'a>,
         mut value: Value,
     ) -> Result<String, Obstacle> {
+        if kinds::is_workload(key) && !self.exists(key.key).await? {
+            self.check_policies(key).await?;
+        }
         self.replace_owner_uids(&mut value);
         if kinds::runs_for_owner(key) && key.key != self.named && !self.exists(key.key).await? {
             self.check_owners_return(key, &value).await?;
@@ -201,9 +251,6 @@ impl<'a> Undeletion<'a> {
         }
         if self.dry_run && (key.is("namespaces") || key.is("serviceaccounts")) {
             Arc::make_mut(&mut self.assumed).insert(key.key.to_owned(), value.clone());
-        }
-        if !self.dry_run && key.is("resourcequotas") && !self.wait_for_quota(key).await? {
-            notes.push("it is not in force yet, so pods can exceed it".to_owned());
         }
         let uid = object::text(&value, "uid");
         self.restored.insert(uid.to_owned());
@@ -267,23 +314,6 @@ impl<'a> Undeletion<'a> {
             }
             Some(result) => result.map(|()| None),
         }
-    }
-
-    /// Returns whether admission enforces a new quota within the timeout.
-    async fn wait_for_quota(&self, key: &ObjectKey<'_>) -> Result<bool, Status> {
-        let is_counted = |quota: &Value| {
-            object::text(quota, "name") == key.name
-                && quota["status"]["hard"] == quota["spec"]["hard"]
-        };
-        let (registry, deadline) = (self.reader.registry, Instant::now() + CONTROLLER_TIMEOUT);
-        while Instant::now() < deadline {
-            let quotas = registry.list_cached(("", "v1", key.plural), Some(key.namespace)).await?;
-            if quotas.iter().any(is_counted) {
-                return Ok(true);
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(false)
     }
 
     /// Finds a served version, and converts the object to it if that is not its own. Returns `None`

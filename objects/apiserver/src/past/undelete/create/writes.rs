@@ -12,8 +12,10 @@ use super::{Obstacle, Undeletion};
 use crate::past::access::ObjectVerb;
 use crate::past::keys::ObjectKey;
 
+const REALLOCATIONS_MAX: usize = 3;
+
 impl Undeletion<'_> {
-    /// Creates an object, if necessary without the addresses that another object has taken.
+    /// Creates an object. A Service gives up only the addresses that are not available.
     pub(super) async fn create_or_reallocate(
         &self,
         key: &ObjectKey<'_>,
@@ -21,13 +23,20 @@ impl Undeletion<'_> {
         value: &mut Value,
         notes: &mut Vec<String>,
     ) -> Result<(), Obstacle> {
-        let note = kinds::give_up_health_port(self.reader.registry, key, value).await?;
-        notes.extend(note.map(str::to_owned));
-        loop {
+        if !key.is("services") {
+            return self.create(key, target, value, self.dry_run).await;
+        }
+        let (registry, former) = (self.reader.registry, &self.former_addresses);
+        notes.extend(former.replace_ips(registry, value).await?);
+        notes.extend(former.replace_ports(registry, &target.resource, value).await?);
+        for _ in 0..REALLOCATIONS_MAX {
             let result = self.create(key, target, value, self.dry_run).await;
             let Err(Obstacle::Failed(status)) = result else { return result };
-            notes.push(kinds::give_up_allocation(key, value, &status).ok_or(status)?.to_owned());
+            // Another Service may have taken a port meanwhile.
+            let note = former.replace_ports(registry, &target.resource, value).await?;
+            notes.push(note.or_else(|| kinds::give_up_ips(value, &status)).ok_or(status)?);
         }
+        self.create(key, target, value, self.dry_run).await
     }
 
     pub(super) async fn create(
