@@ -10,6 +10,7 @@ use store::limits::IDENTITY_VERSION;
 use super::SimCluster;
 use crate::member_book::MemberFact;
 use crate::rare::RareState;
+use crate::repair::destroys_data;
 
 /// The voters, and the changes to them that restrict further faults.
 #[derive(Default)]
@@ -75,10 +76,28 @@ impl SimCluster {
 
     /// Records that the data of a member is about to be damaged or lost.
     pub(crate) fn add_victim(&self, member: usize) {
+        self.check_directories_are_known();
         let id = self.id(member);
         self.roster.lock().victims.insert(member, id);
         if self.config(member).upkeep.auto_repair {
             self.book.lock().allow(MemberFact::Removed(id.0));
+        }
+    }
+
+    /// Checks that each member could tell any voter that has joined from its wiped successor. The
+    /// founders have met each other before the faults.
+    fn check_directories_are_known(&self) {
+        for process in self.running().into_iter().filter_map(|it| self.process(it)) {
+            let known = process.consensus().known_identities();
+            let mut voters = process.consensus().members();
+            voters.retain(|it| !it.is_learner && !it.is_pending);
+            let joiners = voters.iter().filter_map(|it| Some((it.id, self.with_id(it.id)?)));
+            for (id, joiner) in joiners.filter(|(_, slot)| *slot >= self.plan.members) {
+                if known.iter().all(|it| it.member_id != id.0) && destroys_data(self) {
+                    let name = process.observer.process;
+                    self.world.report(format_args!("{name} would let a wiped m{joiner} vote"));
+                }
+            }
         }
     }
 
