@@ -24,25 +24,28 @@ const ATTEMPTS_MAX: usize = 20;
 const MISMATCHES_MAX: usize = 3;
 
 impl Follower {
-    /// Checks that both clusters have the same number of keys at a revision, and the same last put
-    /// before it. A deletion alone proves little, because any store without the key agrees with it.
+    /// Checks that both clusters have the same last put up to a revision, or else the same number of
+    /// keys. A deletion alone proves little, because any store without the key agrees with it.
     ///
     /// *Errors*: `Compacted` if either cluster no longer has the revision.
     pub(crate) async fn compare_history(&self, link: &StoreLink, revision: i64) -> Result {
         self.compare_revision(link, revision).await?;
-        let count = count_all(revision);
-        if self.reader.range(&count)?.count != link.range(count).await?.count {
-            return Err(foreign_write(revision));
-        }
         let ends_with_put = |revision: &i64| {
             let events = self.events_at(*revision).ok().flatten();
             events.is_some_and(|it| it.events.last().is_some_and(|it| it.kind == EventKind::Put))
         };
-        match (revision - SEARCHED_REVISIONS_MAX..=revision).rev().find(ends_with_put) {
-            Some(put) if put < revision => {
-                tolerate(EtcdError::Compacted, self.compare_revision(link, put).await).map(drop)
-            }
-            _ => Ok(()),
+        if let Some(put) = (revision - SEARCHED_REVISIONS_MAX..=revision).rev().find(ends_with_put)
+            && (put == revision
+                || tolerate(EtcdError::Compacted, self.compare_revision(link, put).await)?
+                    .is_some())
+        {
+            return Ok(());
+        }
+        let count = count_all(revision);
+        let own = self.reader.range(&count)?.count;
+        match own == link.with_timeout(SCAN_TIMEOUT).range(count).await?.count {
+            true => Ok(()),
+            false => Err(foreign_write(revision)),
         }
     }
 
@@ -77,7 +80,8 @@ impl Follower {
         }
         let (mut gone, mut kept) =
             (self.reader.compacted_revision().0.max(1), source_revision.min(self.revision()));
-        if gone >= kept || has(gone).await? {
+        // A copy that the compaction has overtaken keeps its history until a seed has checked the source.
+        if gone >= kept || has(gone).await? || !has(kept).await? {
             return Ok(());
         }
         while kept - gone > 1 {
@@ -133,20 +137,27 @@ impl Follower {
         reject("the hashes cannot be compared, because the compacted revisions keep differing")
     }
 
+    async fn wait_for_revision(&self, revision: i64) -> Result {
+        let copied = self.until(|| self.revision() >= revision);
+        tokio::time::timeout(self.settings.request_timeout, copied).await.or_else(|_| {
+            reject(format!("this cluster is still {} revisions behind", revision - self.revision()))
+        })
+    }
+
     async fn compare_hashes_once(&self, link: &StoreLink, may_compact: bool) -> Result {
+        // Order: a hash pauses the source's writes, so it is requested only if it can be compared.
+        let newest = link.header().await?.revision;
+        self.wait_for_revision(newest).await?;
+        if newest < self.reader.compacted_revision().0 {
+            return if may_compact { Err(EtcdError::Compacted.into()) } else { Ok(()) };
+        }
         let theirs: pb::HashKvResponse = link.call("Maintenance/HashKV", ()).await?;
         // Compat: before etcd 3.6, only the header has the hashed revision.
         let revision = match theirs.hash_revision {
             0 => theirs.header.unwrap_or_default().revision,
             revision => revision,
         };
-        let copied = self.until(|| self.revision() >= revision);
-        if tokio::time::timeout(self.settings.request_timeout, copied).await.is_err() {
-            return reject(format!(
-                "this cluster is still {} revisions behind",
-                revision - self.revision()
-            ));
-        }
+        self.wait_for_revision(revision).await?;
         match self.reader.compacted_revision().0 {
             own if own < theirs.compact_revision && !may_compact => return Ok(()),
             own if own > theirs.compact_revision && own <= revision => link.compact(own).await?,

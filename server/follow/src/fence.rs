@@ -48,7 +48,7 @@ impl StoreLink {
         self.call("Maintenance/Alarm", request).await
     }
 
-    /// Returns the other cluster's part in moves, unless it cannot record a successor.
+    /// Returns the other cluster's part in moves, unless it is an etcd.
     async fn follow_status(&self) -> Result<Option<FollowResponse>> {
         if self.is_etcd.load(Ordering::Relaxed) {
             return Ok(None);
@@ -58,7 +58,7 @@ impl StoreLink {
                 self.is_etcd.store(true, Ordering::Relaxed);
                 Ok(None)
             }
-            response => response.map(|it| it.records_successor.then_some(it)),
+            response => response.map(Some),
         }
     }
 }
@@ -81,14 +81,17 @@ impl Follower {
     /// Gives the source the role that it has in `state`, and lifts the fences of the switches that
     /// ended before. Returns the link for this cluster's own writes.
     ///
-    /// Order: the source knows its successor before the fence is lifted.
+    /// Order: the source knows its successor before the fence is lifted. *Errors*: another cluster
+    /// has fenced the source, or is its successor.
     pub(crate) async fn settle_source(
         &self,
         link: &StoreLink,
         state: &FollowState,
     ) -> Result<StoreLink> {
-        let link = self.announce_primary(link, state).await?;
-        let mut found = SourceAlarms::default();
+        let (mut link, mut found) = (link.clone(), SourceAlarms::default());
+        if let Some(status) = link.follow_status().await? {
+            found.is_fenced = !self.announce_primary(&mut link, state, status).await?;
+        }
         for alarm in link.alarms().await? {
             let old = self.fence_id(0)..self.fence_id(state.sequence);
             if old.contains(&alarm.member_id) && !state.keeps_fence {
@@ -99,35 +102,47 @@ impl Follower {
             found.is_full |= alarm.alarm() == AlarmType::Nospace;
         }
         *self.source_alarms.lock() = Some(found);
-        Ok(link)
+        if found.is_fenced { reject(FENCED) } else { Ok(link) }
     }
 
-    /// Records in the source whether this cluster is its successor.
+    /// Records in the source whether this cluster is its successor, and marks the link accordingly.
+    /// Returns `false` if the source has another successor.
     ///
     /// Order: the source's sequence number is read before the period is confirmed, so a delayed
     /// request fails once the source has recorded a later switch.
-    async fn announce_primary(&self, link: &StoreLink, period: &FollowState) -> Result<StoreLink> {
-        let status = if self.is_upgraded() { link.follow_status().await? } else { None };
-        let Some(FollowResponse { state: Some(theirs), revision, .. }) = status else {
-            return Ok(link.clone());
-        };
+    async fn announce_primary(
+        &self,
+        link: &mut StoreLink,
+        period: &FollowState,
+        status: FollowResponse,
+    ) -> Result<bool> {
         let (own_id, is_primary) = (self.settings.cluster_id, !period.phase().copies_source());
+        let theirs = status.state.unwrap_or_default();
+        // A cluster that was created again has the ID of the successor, but has never switched.
+        let is_successor = theirs.successor_id == own_id && period.epoch > 0;
+        let has_other_successor = theirs.successor_id != 0 && !is_successor;
+        if is_primary && (has_other_successor || theirs.phase().copies_source()) {
+            let alarm = "the source has another successor, or follows a cluster itself";
+            return Err(FollowError::Diverged(alarm.to_owned()));
+        }
+        if has_other_successor || !(status.records_successor && self.is_upgraded()) {
+            return Ok(!has_other_successor);
+        }
         let successor_id = if is_primary { own_id } else { 0 };
-        if (theirs.successor_id == own_id) != is_primary {
+        if is_successor != is_primary {
             if !is_same_period(period, &self.current_state().await?) {
                 return Err(EtcdError::FollowStateChanged.into());
             }
             // A forced promotion has raised the source's revision.
-            if is_primary && (revision > self.revision() || theirs.successor_id != 0) {
-                return Err(foreign_write(revision));
+            if is_primary && status.revision > self.revision() {
+                return Err(foreign_write(status.revision));
             }
             let (action, sequence) = (Action::SetSuccessor.into(), theirs.sequence);
             let request = FollowRequest { action, force: false, successor_id, sequence };
             link.call::<()>(FOLLOW_METHOD, request).await?;
         }
-        let mut link = link.clone();
         link.successor_id = successor_id;
-        Ok(link)
+        Ok(true)
     }
 
     /// Serves the request of a cluster that follows this one.

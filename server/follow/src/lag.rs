@@ -13,7 +13,7 @@ use crate::follower::{Follower, check_no_alarm};
 
 /// The election timeouts after which a copy that may lack writes is no longer current.
 const CURRENT_TIMEOUTS: u32 = 5;
-/// The election timeouts without the source after which a member rejects the leadership.
+/// The election timeouts without the source after which a member is no candidate for a handover.
 const CANDIDATE_TIMEOUTS: u32 = 2;
 /// The election timeouts without the source after which a leader offers its leadership. This is
 /// later, so that the leader stays if no member reaches the source.
@@ -130,6 +130,6 @@ pub(crate) fn check_source_is_primary(state: &FollowState) -> Result {
     }
 }
 
-/// The message for a source with a fence that this cluster has not raised.
+/// The message for a source with a fence or a successor that is not due to this cluster.
 pub(crate) const FENCED: &str =
-    "the source has a CORRUPT alarm: it is damaged, or another cluster has taken over from it";
+    "the source has a CORRUPT alarm, or another cluster has taken over from it";

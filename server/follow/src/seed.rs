@@ -53,6 +53,10 @@ impl Follower {
         if self.revision() != base {
             return Err(EtcdError::FollowStateChanged.into());
         }
+        if !has_copy && matches!(plan, Err(FollowError::Diverged(_))) {
+            let alarm = "a seed of release 0.3.0 has not finished; create the copy again";
+            return Err(FollowError::Diverged(alarm.to_owned()));
+        }
         let plan = plan?;
         if !self.member.has_space_for(plan.state_bytes, plan.staged_bytes) {
             return Err(FollowError::UnusableSnapshot(format!(

@@ -107,6 +107,9 @@ impl Follower {
     async fn switch_back(&self) -> Result<u64> {
         let period = self.state_after_fence().await?;
         check_no_alarm(&period)?;
+        if period.successor_id != 0 {
+            return Err(EtcdError::FormerPrimary.into());
+        }
         let prepare = async {
             let link = self.check_equal(&period).await?;
             self.approach().await.map(|()| link)

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{FollowError, Result, reject};
 use crate::follower::{Follower, is_same_period};
-use crate::lag::{FENCED, LagMeter};
+use crate::lag::LagMeter;
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
 use crate::replay::FENCE_TIMEOUTS;
@@ -126,12 +126,8 @@ impl Follower {
             if state.phase().copies_source() {
                 self.copy_leases(&link, &state, false).await?;
             }
-            let alarms = *self.source_alarms.lock();
-            match alarms.unwrap_or_default() {
-                alarms if alarms.is_fenced => reject(FENCED),
-                alarms if alarms.is_full => reject(SOURCE_IS_FULL),
-                _ => Ok(()),
-            }
+            let is_full = self.source_alarms.lock().is_some_and(|alarms| alarms.is_full);
+            if is_full { reject(SOURCE_IS_FULL) } else { Ok(()) }
         });
         let users = self.repeat("users", period, 2 * tick, || async {
             let (state, link, _) = self.steady_link().await?;

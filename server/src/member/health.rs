@@ -77,8 +77,7 @@ pub(crate) async fn monitor_storage(member: Arc<Member>) {
         let previous = std::mem::replace(&mut *member.health.stall.lock(), stall);
 
         let awaits_repair = member.config().upkeep.auto_repair && member.damage().is_some();
-        let has_fault = stall.is_some() || damage.is_some() || awaits_repair;
-        member.consensus().set_unfit_to_lead(has_fault || member.follower.lacks_source());
+        member.consensus().set_unfit_to_lead(stall.is_some() || damage.is_some() || awaits_repair);
         member.update_grpc_health();
         // Order: logging comes last, because the log file may be on the stalled disk.
         match (previous, stall) {

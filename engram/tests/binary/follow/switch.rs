@@ -82,6 +82,26 @@ async fn a_former_primary_accepts_no_writes_until_a_switch_back_or_a_forced_prom
 }
 
 #[tokio::test]
+async fn no_other_standby_takes_over_from_a_former_primary_or_releases_it() {
+    let source = Side::engram("").await;
+    source.ok("put a 1").await;
+    let (mut first, second) = (source.follower("").await, source.follower("").await);
+    first.ok("follow switch --force").await;
+    source.until("follow status", "former primary").await;
+    second.until("get a", "another cluster has taken over").await;
+    second.fails("follow switch --force", "another cluster has taken over").await;
+
+    // The primary loses its data, and starts again with the same ID.
+    first.ok("put a 2").await;
+    source.until_equal(&first).await;
+    first.process.kill().await;
+    std::fs::remove_dir_all(first.shell.path("n0.etcd")).expect("it exists");
+    first.start_again(&source.follow_flags("")).await;
+    first.until("follow status", "another cluster has taken over").await;
+    source.fails("put a 3", "another cluster has taken over").await;
+}
+
+#[tokio::test]
 async fn a_replay_is_not_forwarded_by_a_replica_that_has_replaced_the_source() {
     let mut source = Side::engram("").await;
     let front = source.follower("--forward-writes").await;
@@ -91,6 +111,7 @@ async fn a_replay_is_not_forwarded_by_a_replica_that_has_replaced_the_source() {
     std::fs::remove_dir_all(source.shell.path("n0.etcd")).expect("it exists");
     source.start_again(&front.follow_flags("--forward-writes")).await;
     source.until("follow status --wait", "following: ").await;
+    front.until("follow status", "ALARM: the source has another successor, or follows").await;
     let mut replay = tonic::Request::new(pb::PutRequest { key: "b".into(), ..Default::default() });
     replay.metadata_mut().insert(proto::metadata::SUCCESSOR, "1".parse().unwrap());
     let rejection = source.process.kv().await.put(replay).await.expect_err("it is a replay");

@@ -75,6 +75,7 @@ impl Member {
             disk_is_slow: self.upkeep.disk_is_slow.load(Relaxed),
             leader_priority: self.config.upkeep.leader_priority,
             is_spare: self.config.upkeep.is_spare,
+            lacks_source: self.follower.lacks_source(),
             hash: hash.map(|hash| CompactionHash {
                 hash: hash.hash,
                 revision: hash.hash_revision.0,

@@ -1,4 +1,5 @@
-//! Moves the leadership to a voter with a higher priority, and away from a slow disk.
+//! Moves the leadership to a voter with a higher priority, away from a slow disk, and away from a
+//! member that cannot reach the cluster's source.
 //!
 //! Invariant: the leadership moves only to a voter that has been strictly better for a while, so it
 //! cannot alternate between equal members. All times count election timeouts.
@@ -38,7 +39,7 @@ impl LeaderPlacement {
     pub(super) async fn step(&mut self, leader: &Member) {
         self.steps = (self.steps + 1) % SURVEY_INTERVAL;
         let voters = voter_ids(leader);
-        if self.steps != 0 || voters.len() < 2 {
+        if (self.steps != 0 && !leader.follower.lacks_source()) || voters.len() < 2 {
             return;
         }
         let reports = leader.collect_reports(Inquiry::default()).await;
@@ -49,7 +50,7 @@ impl LeaderPlacement {
         let Some(successor) = self.choose(&leader.health_report(), candidates).map(MemberId) else {
             return;
         };
-        tracing::info!(%successor, "another member has a higher leader priority or a faster disk");
+        tracing::info!(%successor, "another member has a higher leader priority, a faster disk or the source");
         leader.leases().hand_over(leader).await;
         if let Err(error) = leader.consensus.transfer_leader(Some(successor)).await {
             tracing::warn!(%successor, %error, "failed to transfer the leadership");
@@ -62,15 +63,17 @@ impl LeaderPlacement {
         own: &MemberHealth,
         candidates: impl Iterator<Item = (u64, &'a MemberHealth)>,
     ) -> Option<u64> {
-        let rank = |it: &MemberHealth| (!it.disk_is_slow, it.leader_priority);
+        let rank = |it: &MemberHealth| (!it.lacks_source, !it.disk_is_slow, it.leader_priority);
         let better = candidates
             .filter(|(_, it)| it.damage.is_empty() && !it.disk_hangs && rank(it) > rank(own));
-        let best =
-            better.max_by_key(|(id, it)| (rank(it), Some(*id) == self.successor)).map(|it| it.0);
+        let best = better.max_by_key(|(id, it)| (rank(it), Some(*id) == self.successor));
+        // The leader has lacked the source for a while already, and no member can serve meanwhile.
+        let is_urgent = best.is_some_and(|(_, it)| own.lacks_source && !it.lacks_source);
+        let best = best.map(|it| it.0);
         self.surveys_won =
             if best.is_some() && best == self.successor { self.surveys_won + 1 } else { 1 };
         self.successor = best;
-        self.successor.take_if(|_| self.surveys_won >= SURVEYS_BEFORE_MOVE)
+        self.successor.take_if(|_| is_urgent || self.surveys_won >= SURVEYS_BEFORE_MOVE)
     }
 }
 
@@ -133,6 +136,10 @@ mod tests {
         assert_eq!(first_move(health(0, false), health(1, false), |at| at % 5 > 0), None);
         assert_eq!(first_move(health(0, false), health(9, true), |_| true), None);
         assert_eq!(first_move(health(0, true), health(0, true), |_| true), None);
+        let cut_off = |priority| MemberHealth { lacks_source: true, ..health(priority, false) };
+        assert_eq!(first_move(cut_off(9), health(0, true), |_| true), Some(1));
+        assert_eq!(first_move(health(0, true), cut_off(9), |_| true), None);
+        assert_eq!(first_move(cut_off(0), cut_off(0), |_| true), None);
     }
 
     #[test]
