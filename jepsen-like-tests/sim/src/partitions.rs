@@ -134,7 +134,9 @@ pub(crate) async fn check_majority_recovers(
         }
     }
     heal_others.await;
-    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    // With one command in each round trip, a distant leader needs longer to empty its queue.
+    let is_slow = cluster.world.has(Feature::SmallLimits) && cluster.world.has(Feature::Distances);
+    let deadline = Instant::now() + LIVENESS_TIMEOUT * if is_slow { 3 } else { 1 };
     for &member in &majority {
         if tokio::time::timeout_at(deadline, write(cluster, member)).await.is_err() {
             let world = &cluster.world;
