@@ -5,6 +5,7 @@
 //! compaction removes first.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::Mutex;
@@ -30,7 +31,7 @@ impl Default for Backlog {
 impl Backlog {
     /// Adds the revisions of an applied batch.
     pub fn push(&self, applied: &[RevisionEvents]) {
-        let floor = self.floor();
+        let floor = self.floor.load(Ordering::Relaxed);
         for events in applied.iter().filter(|it| it.revision.0 >= floor) {
             let (revisions, bytes) = &mut *self.revisions.lock();
             if *bytes < BYTES_MAX && revisions.insert(events.revision.0, events.clone()).is_none() {
@@ -48,8 +49,12 @@ impl Backlog {
         }
     }
 
-    pub(crate) fn floor(&self) -> i64 {
-        self.floor.load(Ordering::Relaxed)
+    /// Returns the first of these revisions that the source may need, and that the backlog lacks.
+    pub(crate) fn first_missing(&self, needed: Range<i64>) -> Option<i64> {
+        let first = needed.start.max(self.floor.load(Ordering::Relaxed).saturating_add(1));
+        let revisions = &self.revisions.lock().0;
+        let mut kept = revisions.range(first..).map(|(revision, _)| *revision);
+        (first..needed.end).find(|revision| kept.next() != Some(*revision))
     }
 
     pub(crate) fn get(&self, revision: i64) -> Option<RevisionEvents> {

@@ -75,7 +75,10 @@ impl Follower {
         // The way back may be lost while the source is down.
         let replayed = self.replayed_revision.load(Ordering::Relaxed);
         if replayed > 0 {
-            self.changes_at(replayed.max(self.backlog.floor()).saturating_add(1))?;
+            let needed = replayed.saturating_add(1)..self.reader.compacted_revision().0;
+            self.backlog
+                .first_missing(needed)
+                .map_or(Ok(()), |it| self.changes_at(it).map(drop))?;
         }
         let is_in_doubt = self.replay_in_doubt.swap(true, Ordering::Relaxed);
         let settled_at = Instant::now() + late * u32::from(is_in_doubt);

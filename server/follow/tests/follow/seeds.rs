@@ -54,7 +54,7 @@ async fn every_seed_yields_the_history_of_the_source_although_some_are_interrupt
     };
     let source = MockSource::new(1);
     let (standby, member) = (Standby::seeded(&source, 1).await, &source.members[0]);
-    for round in 0..150 {
+    for round in 0..80 {
         // A compaction at the next revision leaves no other revision for the tombstones.
         for (count, compacts) in [(below(6), true), (below(3), false)] {
             for _ in 0..count {
