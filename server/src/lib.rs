@@ -41,6 +41,7 @@ pub use api::listeners::{
 pub use api::metrics::{DROPPED_LOG_LINES, ProcessStats};
 pub use discovery::{DiscoveryError, FindServers, discover, discover_by_domain};
 pub use founding::check_founding;
+pub use member::backup::recorder::ChangeRecorder;
 pub use member::backup::{BackupHooks, ReadClusterKeys};
 pub use member::error::ServeError;
 pub use member::health::DAMAGE_ADVICE;

@@ -9,6 +9,10 @@ use super::values::Values;
 use super::{ConfigError, guard_credentials};
 
 const SIZE_BYTES_MIN: u64 = 1 << 20;
+/// The past is read from the local archive, whose uploads cost nothing.
+const LOCAL_UPLOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// A longer interval would raise the alert for a backup that is behind.
+const UPLOAD_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// The archives that a member writes.
 #[derive(Debug, Clone)]
@@ -32,6 +36,10 @@ impl BackupSettings {
         let (mut archives, rehearsals) =
             (Vec::<ArchiveSettings>::new(), "backup-rehearsal-interval");
         let public_keys: PublicKeys = parse(values, "backup-public-key")?;
+        let upload_interval = period("backup-upload-interval")?;
+        if upload_interval > UPLOAD_INTERVAL_MAX {
+            return Err(invalid("backup-upload-interval", "must be at most 1m"));
+        }
         for (name, limit, is_local) in [
             ("local-backup-dir", "local-backup-max-bytes", true),
             ("backup-url", "backup-max-bytes", false),
@@ -49,6 +57,7 @@ impl BackupSettings {
                 public_keys: public_keys.clone(),
                 retention: period("backup-retention")?,
                 bytes_max: (values.number(limit) > 0).then(|| size(limit)).transpose()?,
+                upload_interval: if is_local { LOCAL_UPLOAD_INTERVAL } else { upload_interval },
                 snapshot_interval: period("backup-snapshot-interval")?,
                 rehearsal_interval: (!values.duration(rehearsals).is_zero())
                     .then(|| period(rehearsals))

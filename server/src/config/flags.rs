@@ -324,6 +324,8 @@ pub const FLAGS: &[Flag] = &[
         "Engram only: how far back an archive can be restored."),
     supported("backup-max-bytes", Unsigned, "0",
         "Engram only: the size limit of --backup-url, which shortens the retention; 0 means none."),
+    supported("backup-upload-interval", Duration, "1s",
+        "Engram only: how long a change may wait for --backup-url, at most 1m; longer is cheaper."),
     supported("backup-snapshot-interval", Duration, "6h0m0s",
         "Engram only: the longest time between two snapshots in an archive."),
     supported("backup-rehearsal-interval", Duration, "24h0m0s",

@@ -64,6 +64,14 @@ impl ArchiveError {
     }
 }
 
+/// Turns a missing or damaged file into `None`, and passes any other error on.
+pub(crate) fn ignore_damage<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.is_damage() => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 fn describe_last(last: &Option<Position>) -> String {
     last.map_or_else(String::new, |Position { revision, time_ms, .. }| {
         let time = format_time(time_ms);

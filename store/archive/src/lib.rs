@@ -11,20 +11,25 @@ mod bucket;
 mod error;
 mod format;
 mod keys;
+mod memory;
 mod read;
+mod storage;
 mod time;
 mod write;
 
 pub use bucket::{ArchiveUrl, check_free_space};
 pub use error::{ArchiveError, Result};
 pub use keys::{PrivateKeys, PublicKeys};
+pub use memory::{BucketFault, BucketRequest, MemoryBucket};
 pub use read::Archive;
 pub use read::inspect::{Inspection, RestorableRange};
 pub use read::journal::{Journal, JournalQuery, KeyVersion};
 pub use read::state::{PastState, Progress};
-pub use read::timeline::{Target, Timeline};
+pub use read::target::Target;
+pub use read::timeline::Timeline;
 pub use time::{InvalidTime, format_time, now_ms, parse_time};
-pub use write::buffer::ChangeBuffer;
+pub use write::archiver::Archiver;
+pub use write::buffer::{ArchiveClock, ChangeBuffer};
 pub use write::{
-    ArchiveSettings, ArchiveSource, ArchiveStatus, Archiver, ClusterKeys, OpenSnapshot,
+    ArchiveSettings, ArchiveSource, ArchiveStatus, ArchiveWriter, ClusterKeys, OpenSnapshot,
 };

@@ -111,7 +111,7 @@ fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String
                 "The last rehearsal could not restore {url}: see the log of {}.",
                 server.name
             ));
-        } else if status.gap > BACKUP_GAP_MAX && member.leadership().leader.is_some() {
+        } else if is_behind(archiver, status.gap) && member.leadership().leader.is_some() {
             let cause = status.error.unwrap_or(format!("{url} is slow"));
             problems.push(format!(
                 "The backup of {} lacks the last {} s: {cause}",
@@ -123,9 +123,13 @@ fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String
     problems
 }
 
+fn is_behind(archiver: &archive::Archiver, gap: Duration) -> bool {
+    gap > BACKUP_GAP_MAX + archiver.settings().upload_interval
+}
+
 fn describe_backup_warning(archiver: &archive::Archiver) -> Option<String> {
     let (status, settings) = (archiver.status(), archiver.settings());
-    if status.error.is_some() && status.gap <= BACKUP_GAP_MAX {
+    if status.error.is_some() && !is_behind(archiver, status.gap) {
         return status.error;
     }
     let problem = if status.head.damaged_files > 0 {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use archive::{Archive, PastState, PrivateKeys, Target, Timeline, parse_time};
+use archive::{Archive, ArchiveUrl, PastState, PrivateKeys, Target, Timeline, parse_time};
 use clap::Args;
 use cluster_tools::util::progress_bar;
 use server::config::{Machine as _, decode_text};
@@ -41,6 +41,9 @@ impl PointFlags {
     pub fn find_file<'a>(&self, source: &'a str) -> Result<Option<&'a Path>> {
         let path = Path::new(source);
         let is_file = !source.contains(":/") && !path.is_dir();
+        if is_file && !path.exists() {
+            source.parse::<ArchiveUrl>()?;
+        }
         let is_allowed = !is_file || !path.exists() || *self == Self::default();
         ensure!(
             is_allowed,

@@ -79,16 +79,10 @@ async fn a_restore_takes_no_keys_from_a_trial_and_names_a_later_public_key() {
     let mut trial = TestServer::new("trial");
     trial.start(&format!("{restore} --yes {}", trial.flags())).await;
     count_timelines(2).await;
-    let began = std::time::Instant::now();
     trial.ok("rotate ca --yes").await;
     trial.stop().await;
     original.start("run").await;
-    // A shorter overlap would count as the handover after a restore.
-    wait_until("a long overlap", async || {
-        original.ctl("put a 1").await;
-        began.elapsed().as_secs() > 16
-    })
-    .await;
+    original.ctl("put a 1").await;
     original.stop().await;
 
     let (mut new, other_key) = (TestServer::new("new"), shell.ok("backup keygen other").await);

@@ -1,6 +1,6 @@
 //! Connects a member to the writers of its backup archives.
 
-pub(super) mod recorder;
+pub(crate) mod recorder;
 mod versions;
 
 use std::path::Path;
@@ -18,7 +18,9 @@ use tokio::runtime::Handle;
 use super::Member;
 
 /// How long the last upload may delay a shutdown.
-const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long an idle writer waits for the source of a standby.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A function that returns the current keys of an `engram cluster`.
 pub type ReadClusterKeys = Arc<dyn Fn() -> Result<ClusterKeys> + Send + Sync>;
@@ -57,6 +59,18 @@ impl Member {
         self.archivers.get().map_or(&[], Vec::as_slice)
     }
 
+    /// Captures the current state for an archive, and calls `open` with it. It blocks.
+    pub fn open_archive_snapshot(&self, open: OpenSnapshot<'_>) -> Result<()> {
+        let exported = self.reader.with_export(|export| {
+            Ok::<_, StorageError>(open(export.position(), &|output| {
+                let written = self.write_snapshot(export, &|| *self.stop.borrow(), |_| output);
+                let (output, checksum) = written.map_err(unavailable)?;
+                Ok(output.write_all(&checksum)?)
+            }))
+        });
+        exported.map_err(unavailable)?
+    }
+
     /// Waits for the upload of the last changes.
     pub(super) async fn stop_backups(&self) {
         let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
@@ -79,6 +93,13 @@ impl MemberSource {
     fn member(&self) -> Result<Arc<Member>> {
         self.member.upgrade().ok_or_else(|| unavailable("the member has stopped"))
     }
+
+    /// Runs a future on the member's runtime, and blocks until it has finished.
+    fn wait_for(&self, future: impl Future<Output = Result<()>> + Send + 'static) -> Result<()> {
+        let (sender, result) = std::sync::mpsc::channel();
+        self.runtime.spawn(async move { sender.send(future.await) });
+        result.recv().map_err(unavailable)?
+    }
 }
 
 impl ArchiveSource for MemberSource {
@@ -91,23 +112,21 @@ impl ArchiveSource for MemberSource {
     }
 
     fn catch_up(&self) -> Result<()> {
-        let (member, (sender, result)) = (self.member()?, std::sync::mpsc::channel());
+        let member = self.member()?;
         member.follower.check_readable().map_err(unavailable)?;
-        self.runtime.spawn(async move { sender.send(member.consensus.read_index().await) });
-        result.recv().map_err(unavailable)?.map_err(unavailable)
+        self.wait_for(async move { member.consensus.read_index().await.map_err(unavailable) })
+    }
+
+    fn confirm_current(&self) -> Result<()> {
+        let member = self.member()?;
+        self.wait_for(async move {
+            let confirmed = tokio::time::timeout(CONFIRM_TIMEOUT, member.linearize()).await;
+            confirmed.map_err(unavailable)?.map_err(unavailable)
+        })
     }
 
     fn snapshot(&self, open: OpenSnapshot<'_>) -> Result<()> {
-        let member = self.member()?;
-        let exported = member.reader.with_export(|export| {
-            let position = Position { time_ms: archive::now_ms(), ..export.position() };
-            Ok::<_, StorageError>(open(position, &|output| {
-                let written = member.write_snapshot(export, &|| *member.stop.borrow(), |_| output);
-                let (output, checksum) = written.map_err(unavailable)?;
-                Ok(output.write_all(&checksum)?)
-            }))
-        });
-        exported.map_err(unavailable)?
+        self.member()?.open_archive_snapshot(open)
     }
 
     fn rehearse(&self, fetch: &dyn Fn(Position) -> Result<PastState>) -> Result<()> {

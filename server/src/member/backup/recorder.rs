@@ -14,7 +14,8 @@ use store::{AppliedBatch, EventKind};
 
 use crate::config::BackupSettings;
 
-pub(crate) struct ChangeRecorder {
+/// Feeds the buffers of a member's archives.
+pub struct ChangeRecorder {
     /// One buffer for each archive. They share the encoded changes.
     pub(super) buffers: Vec<Arc<ChangeBuffer>>,
     last_time_ms: AtomicI64,
@@ -24,14 +25,18 @@ impl ChangeRecorder {
     pub(crate) fn new(settings: &BackupSettings) -> Self {
         let buffers =
             settings.archives.iter().map(|_| ChangeBuffer::new(settings.buffer_bytes).into());
-        Self { buffers: buffers.collect(), last_time_ms: AtomicI64::new(0) }
+        Self::with_buffers(buffers.collect())
     }
 
-    pub(crate) fn record(&self, position: Position, step: StateStep<'_>) {
-        if self.buffers.is_empty() {
-            return;
-        }
-        let position = Position { time_ms: self.choose_time(step), ..position };
+    /// Creates a recorder that takes its time from the clock of the first buffer.
+    pub fn with_buffers(buffers: Vec<Arc<ChangeBuffer>>) -> Self {
+        Self { buffers, last_time_ms: AtomicI64::new(0) }
+    }
+
+    /// Adds the step by which the state has reached a position.
+    pub fn record(&self, position: Position, step: StateStep<'_>) {
+        let Some(clock) = self.buffers.first().map(|it| it.clock()) else { return };
+        let position = Position { time_ms: self.choose_time(step, clock.now_ms()), ..position };
         let changes = match step {
             StateStep::Replaced => return self.buffers.iter().for_each(|it| it.reset(position)),
             StateStep::Empty => Bytes::new(),
@@ -42,8 +47,8 @@ impl ChangeRecorder {
 
     /// Returns the time at which an entry was proposed, which a replay of the log does not change.
     /// A proposer's wrong clock can move it neither before the previous entry nor into the future.
-    fn choose_time(&self, step: StateStep<'_>) -> i64 {
-        let (now, last) = (archive::now_ms(), self.last_time_ms.load(Ordering::Relaxed));
+    fn choose_time(&self, step: StateStep<'_>, now: i64) -> i64 {
+        let last = self.last_time_ms.load(Ordering::Relaxed);
         let StateStep::Batch(batch, _) = step else { return if last == 0 { now } else { last } };
         let proposed =
             batch.commands.iter().filter_map(|it| Some(it.header.as_ref()?.time_ms)).max();

@@ -13,7 +13,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::{Error, ObjectStore, ObjectStoreExt as _, PutMode};
+use object_store::{Error, ObjectStore, ObjectStoreExt as _};
 use tokio::runtime::Runtime;
 
 pub use self::url::ArchiveUrl;
@@ -75,11 +75,6 @@ impl Bucket {
         Ok(listed.common_prefixes.into_iter().map(String::from).collect())
     }
 
-    /// Returns the path and the size of each file below a folder.
-    pub(crate) fn list(&self, folder: &str) -> Result<Vec<(String, u64)>> {
-        self.list_after(folder, "")
-    }
-
     /// Returns the path and the size of each file below a folder whose path sorts after `after`.
     pub(crate) fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>> {
         self.run("", async {
@@ -89,10 +84,6 @@ impl Bucket {
             };
             files.map_ok(|file| (file.location.into(), file.size)).try_collect().await
         })
-    }
-
-    pub(crate) fn get(&self, path: &str) -> Result<Bytes> {
-        self.get_many(&[path.to_owned()], u64::MAX).remove(0).map(|(bytes, _)| bytes)
     }
 
     /// Returns the first `bytes_max` bytes and the size of each file.
@@ -114,17 +105,6 @@ impl Bucket {
     pub(crate) fn put(&self, path: &str, bytes: Vec<u8>) -> Result<()> {
         self.prepare_write(path, bytes.len())?;
         self.run("", self.store.put(&path.into(), bytes.into())).map(drop)
-    }
-
-    /// Writes a file unless it exists, and returns whether it was written.
-    pub(crate) fn create(&self, path: &str, bytes: Vec<u8>) -> Result<bool> {
-        self.prepare_write(path, bytes.len())?;
-        self.run("", async {
-            match self.store.put_opts(&path.into(), bytes.into(), PutMode::Create.into()).await {
-                Err(Error::AlreadyExists { .. }) => Ok(false),
-                result => result.map(|_| true),
-            }
-        })
     }
 
     pub(crate) fn delete(&self, paths: Vec<String>) -> Result<()> {

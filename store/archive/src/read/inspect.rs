@@ -3,9 +3,10 @@
 use proto::archive::Position;
 
 use super::Archive;
-use super::timeline::{ArchiveFile, Timeline, read_ends};
+use super::folder::Folder;
+use super::timeline::{ChangesIndex, Timeline};
 use crate::error::{ArchiveError, Result};
-use crate::format::{self, CHANGES, KEYS};
+use crate::format::{ChangesFile, KEYS, read_headers};
 
 /// Every point from `first` to `last` can be restored.
 #[derive(Clone, Copy, Debug)]
@@ -25,91 +26,117 @@ pub struct Inspection {
     pub damage: Vec<ArchiveError>,
 }
 
+/// How much of each file an inspection checks.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum InspectionDepth {
+    /// The name and the size, which need no further request.
+    Names,
+    Headers,
+    Contents,
+}
+
 impl Archive {
     /// Checks the names, sizes and headers of a timeline's files. With `verifies`, it reads all
     /// their contents too, for which it needs the private key.
     pub fn inspect(&self, timeline: &Timeline, verifies: bool) -> Result<Inspection> {
-        let inspection = self.inspect_listed(timeline, verifies)?;
+        let depth = if verifies { InspectionDepth::Contents } else { InspectionDepth::Headers };
+        self.inspect_to(timeline, depth)
+    }
+
+    pub(crate) fn inspect_to(
+        &self,
+        timeline: &Timeline,
+        depth: InspectionDepth,
+    ) -> Result<Inspection> {
+        let inspection = self.inspect_listed(timeline, depth)?;
         if !inspection.damage.iter().any(ArchiveError::is_missing) {
             return Ok(inspection);
         }
         // The writer may have merged or pruned files in the meantime.
-        self.inspect_listed(&Timeline::list(&self.bucket, &timeline.name)?, verifies)
+        let all = super::assemble::list_timelines(&self.storage, None)?;
+        let current = all.iter().find(|it| it.has_folder(&timeline.last_folder().name));
+        current.map_or(Ok(inspection), |it| self.inspect_listed(it, depth))
     }
 
-    fn check_snapshot(
-        &self,
-        timeline: &Timeline,
-        file: &ArchiveFile,
-        verifies: bool,
-    ) -> Result<()> {
-        if timeline.snapshots.iter().all(|it| it.position != file.position) {
-            return Err(ArchiveError::missing(&file.path));
+    fn inspect_listed(&self, timeline: &Timeline, depth: InspectionDepth) -> Result<Inspection> {
+        let (mut found, verifies) = (Inspection::default(), depth == InspectionDepth::Contents);
+        for Folder { name, head, end, .. } in timeline.parts.iter().map(|it| &it.folder) {
+            if head.is_none() && end.index >= timeline.head.pruned_index {
+                found.check(Folder::read_head(&self.storage, name))?;
+            }
         }
-        let expected = timeline.find_checksum(file).map_or(file.bytes.max(1), |it| it.bytes);
-        format::check_size(&file.path, file.bytes, expected)?;
-        if verifies { self.fetch_snapshot(timeline, file, &drop).map(drop) } else { Ok(()) }
-    }
-
-    fn inspect_listed(&self, timeline: &Timeline, verifies: bool) -> Result<Inspection> {
-        let mut found = Inspection::default();
-        found.check(Timeline::read_head(&self.bucket, &timeline.name), None)?;
-        if timeline.expects_keys() && !timeline.has_keys {
-            found.damage.push(ArchiveError::missing(&format!("{}/{KEYS}", timeline.name)));
+        if timeline.expects_keys() && !timeline.last_folder().has_keys {
+            found.damage.push(ArchiveError::missing(&timeline.last_folder().name.join(KEYS)));
         } else if verifies && !self.keys.public().is_empty() {
-            found.check(self.cluster_keys(timeline), None)?;
+            found.check(self.cluster_keys(timeline))?;
         }
-        let verify = |file: &ArchiveFile| {
-            let bytes = self.bucket.get(&file.path)?;
-            Ok(format::decode_changes(&file.path, file.position, &bytes, &self.keys)?.0)
-        };
-        let ends = match verifies {
-            true => timeline.changes.iter().map(verify).collect(),
-            false => read_ends(&self.bucket, &timeline.changes),
-        };
-        let mut files = timeline.changes.iter().zip(ends).peekable();
-        let mut chain_end = Position::default();
-        for snapshot in timeline.expected_snapshots() {
-            let is_intact =
-                found.check(self.check_snapshot(timeline, &snapshot, verifies), None)?.is_some();
-            let first = snapshot.position;
+        let (intact, mut damaged) = self.check_changes(timeline.changes.files(), depth)?;
+        for file in &timeline.snapshots {
+            let verify =
+                |()| if verifies { self.fetch_snapshot(file, &drop).map(drop) } else { Ok(()) };
+            let (first, is_intact) =
+                (file.position, found.check(file.check_size().and_then(verify))?);
             if !is_intact || found.ranges.last().is_some_and(|it| first.index <= it.last.index) {
                 continue;
             }
-            let (mut last, mut is_explained) = (first, false);
-            while let Some((file, end)) = files.next_if(|it| it.0.position.index <= last.index) {
-                let is_merged = file.position.index < chain_end.index;
-                if end.is_err() && is_merged {
-                    continue;
-                }
-                let end =
-                    found.check(end, Some(last).filter(|it| it.index == file.position.index))?;
-                is_explained = end.is_none();
-                chain_end = end.filter(|end| end.index > chain_end.index).unwrap_or(chain_end);
-                last = if chain_end.index > last.index { chain_end } else { last };
-            }
-            if !is_explained && last.index < timeline.end.index {
-                let start = if chain_end.index == last.index { chain_end } else { last };
-                let path = format::file_path(&timeline.name, CHANGES, start);
-                found.damage.push(ArchiveError::missing(&path).with_last_point(last));
-            } else if !is_explained {
+            let mut last = intact.follow(first.index).last().map_or(first, |it| it.end);
+            if last.index >= timeline.end.index {
                 last.time_ms = timeline.complete_until_ms();
+            } else {
+                let at = damaged.iter().position(|it| it.0.contains(&last.index));
+                let error = at.map_or_else(|| timeline.report_gap(last), |at| damaged.remove(at).1);
+                found.damage.push(error.with_last_point(last));
             }
             found.ranges.push(RestorableRange { first, last });
         }
         Ok(found)
     }
+
+    /// Returns the intact files, and the indexes and errors of the others.
+    fn check_changes(
+        &self,
+        files: &[ChangesFile],
+        depth: InspectionDepth,
+    ) -> Result<(ChangesIndex, Vec<DamagedRange>)> {
+        let verify = |file: &ChangesFile| {
+            Ok(file.decode(&self.storage.get(&file.path)?, file.start, &self.keys)?.0)
+        };
+        let ends: Vec<Result<Position>> = match depth {
+            InspectionDepth::Names => {
+                files.iter().map(|it| it.check_size().map(|()| it.end)).collect()
+            }
+            InspectionDepth::Headers => {
+                let headers = read_headers(&self.storage, files);
+                headers.into_iter().map(|it| Ok(it?.end.unwrap_or_default())).collect()
+            }
+            InspectionDepth::Contents => files.iter().map(verify).collect(),
+        };
+        let (mut intact, mut damaged) = (Vec::new(), Vec::new());
+        for (file, end) in files.iter().cloned().zip(ends) {
+            match end {
+                Ok(end) if file.times.is_none() => intact.push(ChangesFile { end, ..file }),
+                Ok(_) => intact.push(file),
+                Err(error) if error.is_damage() => {
+                    damaged.push((file.start.index..file.end.index, error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok((ChangesIndex::new(intact), damaged))
+    }
 }
 
+type DamagedRange = (std::ops::Range<u64>, ArchiveError);
+
 impl Inspection {
-    /// Records damage, and passes any other error on.
-    fn check<T>(&mut self, result: Result<T>, last: Option<Position>) -> Result<Option<T>> {
+    /// Records damage, and passes any other error on. Returns whether the result is a success.
+    fn check<T>(&mut self, result: Result<T>) -> Result<bool> {
         match result {
             Err(error) if error.is_damage() => {
-                self.damage.push(last.into_iter().fold(error, ArchiveError::with_last_point));
-                Ok(None)
+                self.damage.push(error);
+                Ok(false)
             }
-            result => result.map(Some),
+            result => result.map(|_| true),
         }
     }
 }

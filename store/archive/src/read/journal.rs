@@ -18,10 +18,12 @@ use proto::archive::{Change, Position};
 use proto::mvccpb::KeyValue;
 
 use super::Archive;
+use super::assemble::list_timelines;
 use super::chain::ChangeReader;
 use super::scratch::ScratchFile;
 use super::state::check_reached;
-use super::timeline::{Target, Timeline};
+use super::target::Target;
+use super::timeline::Timeline;
 use crate::error::{ArchiveError, Result};
 use crate::time::{format_time, now_ms};
 
@@ -115,25 +117,29 @@ impl Archive {
         let first_ms = ancestry[0].start().map(|start| start.time_ms);
         let late_start_ms = first_ms.filter(|it| query.since_ms.is_some_and(|since| since < *it));
         for timeline in ancestry {
-            let start_ms = timeline.start().unwrap_or_default().time_ms;
-            let base =
-                query.since_ms.map_or(query.until, |since| Target::Time(since.max(start_ms)));
+            let until = if timeline.name == last.name { query.until } else { Target::Latest };
+            let resolved = self.resolve(timeline, until, &mut notes)?;
+            let first = timeline.start().unwrap_or_default();
+            let base = query.since_ms.map_or(resolved.target, |since| {
+                let before = timeline.find_snapshot_before(since);
+                let base = before.filter(|it| resolved.target.includes(*it)).unwrap_or(first);
+                Target::Exact(base.index, base.revision)
+            });
             let (start, snapshot) = self.fetch_base(timeline, base, &drop, &mut notes)?;
             if !builder.is_initial {
-                let (from, to) = (format_time(end.time_ms), format_time(start_ms));
+                let (from, to) = (format_time(end.time_ms), format_time(first.time_ms));
                 notes.push(format!(
                     "the store was restored or not archived between {from} and {to}, so that \
                      period shows as one change without an author"
                 ));
             }
             builder.add_snapshot(snapshot, start)?;
-            let until = if timeline.name == last.name { query.until } else { Target::Latest };
-            let index_min = self.resolve_time(timeline, until, &mut notes)?;
             let mut reader = ChangeReader::new(self, timeline, start, &drop);
-            reader.read_until(until, index_min, &mut |change| {
+            reader.read_until(resolved.target, &mut |change| {
                 builder.is_initial &= query.since_ms.is_none_or(|since| change.time_ms <= since);
                 builder.add_change(change)
             })?;
+            resolved.confirm(reader.position)?;
             (end, builder.is_initial) = (reader.position, false);
         }
         let until = match query.until {
@@ -145,21 +151,33 @@ impl Archive {
         Ok(Journal { late_start_ms, ..builder.finish(end, notes)? })
     }
 
+    /// Lists the timelines. If the live revision shows which of them the live store writes, those
+    /// of stores that ran beside it are left out.
     fn wait_for_latest(&self, query: &JournalQuery<'_>) -> Result<Vec<Timeline>> {
         if query.since_ms.is_some_and(|time_ms| {
             !query.until.includes(Position { time_ms, ..Position::default() })
         }) {
             return Err(ArchiveError::Invalid("the period ends before it starts".to_owned()));
         }
-        let is_current = |it: &Timeline| {
+        let is_live = |it: &&Timeline| {
             it.start().is_some()
-                && (it.end.revision >= query.live_revision || !query.until.includes(it.end))
+                && (it.head.first_revision..=it.end.revision).contains(&query.live_revision)
         };
         let began = Instant::now();
         loop {
-            let all = Timeline::list_all(&self.bucket)?;
+            let all = list_timelines(&self.storage, None)?;
+            let is_newest =
+                |it: &&Timeline| !all.iter().filter(is_live).any(|other| it.precedes(other));
+            let live = Vec::from_iter(all.iter().filter(is_live).filter(is_newest));
+            if let [live] = live[..] {
+                let is_related = |it: &&Timeline| it.name == live.name || !it.ran_beside(live);
+                return Ok(all.iter().filter(is_related).cloned().collect());
+            }
+            let has_passed =
+                all.len() == 1 && all[0].start().is_some() && !query.until.includes(all[0].end);
             if query.live_revision == 0
-                || all.iter().any(is_current)
+                || !live.is_empty()
+                || has_passed
                 || began.elapsed() > CATCH_UP_TIMEOUT
             {
                 return if all.is_empty() { self.timelines() } else { Ok(all) };
@@ -175,13 +193,14 @@ fn list_ancestry<'a>(
     last: &'a Timeline,
     since_ms: Option<i64>,
 ) -> Vec<&'a Timeline> {
-    let start_ms = |timeline: &Timeline| timeline.start().map_or(i64::MAX, |start| start.time_ms);
-    let mut ancestry = Vec::from_iter(std::iter::successors(Some(last), |later| {
-        let begins_ms =
-            Some(start_ms(later)).filter(|it| since_ms.is_some_and(|since| since < *it))?;
-        let precedes = |it: &&Timeline| start_ms(it) < begins_ms && it.end.time_ms <= begins_ms;
-        all.iter().filter(|it| it.head.owner == later.head.owner).rfind(precedes)
-    }));
+    let mut ancestry = vec![last];
+    for timeline in all.iter().rev().filter(|it| it.start().is_some()) {
+        let later = ancestry[ancestry.len() - 1];
+        let is_needed = since_ms.zip(later.start()).is_some_and(|(since, it)| since < it.time_ms);
+        if is_needed && timeline.head.owner == later.head.owner && timeline.precedes(later) {
+            ancestry.push(timeline);
+        }
+    }
     ancestry.reverse();
     ancestry
 }

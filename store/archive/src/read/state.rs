@@ -18,8 +18,10 @@ use proto::mvccpb::KeyValue;
 use super::Archive;
 use super::chain::ChangeReader;
 use super::scratch::ScratchFile;
-use super::timeline::{ArchiveFile, Target, Timeline};
+use super::target::Target;
+use super::timeline::Timeline;
 use crate::error::{ArchiveError, Result};
+use crate::format::{SnapshotChecksum, SnapshotFile};
 use crate::keys::classify_read_error;
 use crate::time::format_time;
 
@@ -49,22 +51,28 @@ impl Archive {
         target: Target,
         progress: Progress<'_>,
     ) -> Result<PastState> {
-        let (done, total) = (Cell::new(0), download_bytes(timeline, target));
-        let report = |bytes| progress(done.replace(done.get() + bytes) + bytes, total);
         let mut notes = Vec::new();
-        let index_min = self.resolve_time(timeline, target, &mut notes)?;
-        let (start, snapshot) = self.fetch_base(timeline, target, &report, &mut notes)?;
+        let resolved = self.resolve(timeline, target, &mut notes)?;
+        let (done, total) = (Cell::new(0), download_bytes(timeline, resolved.target));
+        let report = |bytes| progress(done.replace(done.get() + bytes) + bytes, total);
+        let (start, snapshot) = self.fetch_base(timeline, resolved.target, &report, &mut notes)?;
         let mut changes = ScratchFile::create(&self.scratch)?;
         let mut reader = ChangeReader::new(self, timeline, start, &report);
-        reader.read_until(target, index_min, &mut |change| {
+        reader.read_until(resolved.target, &mut |change| {
             changes.append(&(change.encoded_len() as u64).to_le_bytes())?;
             changes.append(&change.encode_to_vec()).map(drop)
         })?;
+        resolved.confirm(reader.position)?;
         notes.extend(check_reached(timeline, target, reader.position)?);
         let changes = changes.finish()?;
         let bytes = snapshot.metadata()?.len() + changes.metadata()?.len();
         let (timeline, database) = (timeline.name.clone(), Database::open(snapshot)?);
-        Ok(PastState { timeline, position: reader.position, notes, bytes, database, changes })
+        let mut position = reader.position;
+        // A snapshot can be taken long after its last change.
+        if let Target::Time(time_ms) = target {
+            position.time_ms = position.time_ms.min(time_ms);
+        }
+        Ok(PastState { timeline, position, notes, bytes, database, changes })
     }
 
     /// Downloads the newest intact snapshot that is not after the target.
@@ -76,10 +84,8 @@ impl Archive {
         notes: &mut Vec<String>,
     ) -> Result<(Position, File)> {
         let mut damage = Vec::new();
-        for file in
-            timeline.expected_snapshots().iter().rev().filter(|it| target.includes(it.position))
-        {
-            match self.fetch_snapshot(timeline, file, report) {
+        for file in timeline.snapshots.iter().rev().filter(|it| target.includes(it.position)) {
+            match self.fetch_snapshot(file, report) {
                 Err(error) if error.is_damage() => damage.push(error),
                 fetched => {
                     notes.extend(
@@ -98,17 +104,21 @@ impl Archive {
         })
     }
 
-    pub(super) fn fetch_snapshot(
-        &self,
-        timeline: &Timeline,
-        file: &ArchiveFile,
-        report: &dyn Fn(u64),
-    ) -> Result<File> {
+    /// Returns whether a snapshot matches its checksum, or has none. It reads the whole file.
+    pub(crate) fn is_intact(&self, file: &SnapshotFile) -> Result<bool> {
+        let Some(expected) = file.checksum else { return Ok(true) };
+        let found = SnapshotChecksum::measure(&mut std::io::sink(), |output| {
+            Ok(std::io::copy(&mut self.storage.download(&file.path, &drop)?, output).map(drop)?)
+        })?;
+        Ok(found == expected)
+    }
+
+    pub(super) fn fetch_snapshot(&self, file: &SnapshotFile, report: &dyn Fn(u64)) -> Result<File> {
         let path = &file.path;
-        let mut plain = match self.keys.unseal(path, self.bucket.download(path, report)?) {
+        let mut plain = match self.keys.unseal(path, self.storage.download(path, report)?) {
             // Only the checksum tells an altered header from one for another key.
             Err(ArchiveError::Invalid(_))
-                if !self.keys.public().is_empty() && !timeline.is_intact(&self.bucket, file)? =>
+                if !self.keys.public().is_empty() && !self.is_intact(file)? =>
             {
                 return Err(ArchiveError::damaged(path, "was altered"));
             }
@@ -144,7 +154,9 @@ pub(super) fn check_reached(
     let (name, until_ms) = (&timeline.name, timeline.complete_until_ms());
     let end = format!("revision {}, at {}", reached.revision, format_time(until_ms));
     match target {
-        Target::Revision(revision) | Target::Exact(_, revision) if reached.revision != revision => {
+        Target::Revision(revision) | Target::Exact(_, revision)
+            if reached.revision != revision || !target.is_reached_at(timeline.end) =>
+        {
             Err(ArchiveError::Invalid(format!(
                 "the archive lacks {target}; the last point before it is {end}"
             )))
@@ -156,18 +168,12 @@ pub(super) fn check_reached(
     }
 }
 
-/// Returns the size of the files up to the first snapshot after the target.
+/// Returns the size of the files that a target needs.
 fn download_bytes(timeline: &Timeline, target: Target) -> u64 {
-    let is_needed = |file: &&ArchiveFile| target.includes(file.position);
-    let end = timeline
-        .snapshots
-        .iter()
-        .find(|it| !is_needed(it))
-        .map_or(u64::MAX, |it| it.position.index);
-    timeline.snapshots.iter().rfind(is_needed).map_or(0, |snapshot| {
-        let changes = timeline.changes_from(snapshot.position.index).iter().take_while(is_needed);
-        snapshot.bytes
-            + changes.filter(|it| it.position.index < end).map(|it| it.bytes).sum::<u64>()
+    timeline.snapshots.iter().rfind(|it| target.includes(it.position)).map_or(0, |snapshot| {
+        let later = timeline.changes.follow(snapshot.position.index);
+        let changes = later.take_while(|it| target.includes(it.start)).map(|it| it.bytes);
+        snapshot.bytes.into_iter().chain(changes).sum()
     })
 }
 

@@ -4,18 +4,43 @@
 //! full buffer drops its oldest entries instead.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::archive::Position;
 
+use crate::format::{Entries, is_same_state};
+
 /// The memory that an entry needs besides its changes.
 const ENTRY_BYTES: usize = 128;
+
+/// The clocks of an archive's writer, which a simulation replaces.
+pub trait ArchiveClock: Send + Sync {
+    /// Returns the monotonic time since any fixed moment. All decisions of a writer use this time.
+    fn elapsed(&self) -> Duration;
+
+    /// Returns the Unix time in milliseconds, which can be wrong and only labels points.
+    fn now_ms(&self) -> i64;
+}
+
+struct SystemClock(Instant);
+
+impl ArchiveClock for SystemClock {
+    fn elapsed(&self) -> Duration {
+        self.0.elapsed()
+    }
+
+    fn now_ms(&self) -> i64 {
+        crate::time::now_ms()
+    }
+}
 
 /// The queue between the apply task and an archive's writer.
 pub struct ChangeBuffer {
     bytes_max: usize,
+    clock: Arc<dyn ArchiveClock>,
     state: Mutex<BufferState>,
 }
 
@@ -25,19 +50,29 @@ struct BufferState {
     entries: VecDeque<BufferedEntry>,
     bytes: usize,
     /// When the oldest entry was added that was dropped since the last release.
-    dropped_since: Option<Instant>,
+    dropped_since: Option<Duration>,
 }
 
 struct BufferedEntry {
     end: Position,
     changes: Bytes,
-    added: Instant,
+    added: Duration,
 }
 
 impl ChangeBuffer {
     /// Creates a buffer with a limit on its memory.
     pub fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, state: Mutex::default() }
+        Self::with_clock(bytes_max, Arc::new(SystemClock(Instant::now())))
+    }
+
+    /// Creates a buffer that, like its writer, uses another clock than that of the machine.
+    pub fn with_clock(bytes_max: usize, clock: Arc<dyn ArchiveClock>) -> Self {
+        Self { bytes_max, clock, state: Mutex::default() }
+    }
+
+    /// Returns the clock.
+    pub fn clock(&self) -> &dyn ArchiveClock {
+        &*self.clock
     }
 
     /// Adds a log entry with its length-delimited changes. If the entry does not follow the
@@ -49,7 +84,7 @@ impl ChangeBuffer {
             return self.reset(end);
         }
         state.bytes += changes.len() + ENTRY_BYTES;
-        state.entries.push_back(BufferedEntry { end, changes, added: Instant::now() });
+        state.entries.push_back(BufferedEntry { end, changes, added: self.clock.elapsed() });
         while state.bytes > self.bytes_max
             && let Some(added) = state.pop()
         {
@@ -68,6 +103,11 @@ impl ChangeBuffer {
         state.entries.back().map_or(state.base, |entry| entry.end)
     }
 
+    /// Returns the position before the oldest entry.
+    pub(super) fn start(&self) -> Position {
+        self.state.lock().base
+    }
+
     /// Drops the entries up to a position. Returns false, and drops nothing, if the buffer does not
     /// continue from there.
     pub(super) fn release(&self, archived: Position) -> bool {
@@ -82,31 +122,31 @@ impl ChangeBuffer {
         true
     }
 
-    /// Returns about `bytes_max` of the changes after a position, with the position of their end.
-    /// Returns `None` if the buffer does not continue from there.
-    pub(super) fn read_after(
-        &self,
-        start: Position,
-        bytes_max: usize,
-    ) -> Option<(Position, Vec<u8>)> {
+    /// Returns about `bytes_max` of the entries after a position, or `None` if the buffer does not
+    /// continue from there.
+    pub(super) fn read_after(&self, start: Position, bytes_max: usize) -> Option<Entries> {
         let state = self.state.lock();
-        let (mut end, mut parts, mut bytes) = (start, Vec::new(), 0);
+        let (mut ends, mut parts, mut bytes) = (Vec::new(), Vec::new(), 0);
         for entry in state.entries.range(state.count_up_to(start)?..) {
-            (end, bytes) = (entry.end, bytes + entry.changes.len() + ENTRY_BYTES);
+            ends.push(entry.end);
             parts.push(entry.changes.clone());
+            bytes += entry.changes.len() + ENTRY_BYTES;
             if bytes >= bytes_max {
                 break;
             }
         }
         drop(state);
-        Some((end, parts.concat()))
+        Some(Entries { start, ends, changes: parts.concat() })
     }
 
     /// Returns the age of the oldest entry that was not released, and the size of the entries.
     pub(super) fn backlog(&self) -> (Duration, usize) {
         let state = self.state.lock();
         let oldest = state.dropped_since.or(state.entries.front().map(|entry| entry.added));
-        (oldest.map_or(Duration::ZERO, |added| added.elapsed()), state.bytes)
+        (
+            oldest.map_or(Duration::ZERO, |added| self.clock.elapsed().saturating_sub(added)),
+            state.bytes,
+        )
     }
 
     pub(super) fn bytes_max(&self) -> usize {
@@ -115,7 +155,7 @@ impl ChangeBuffer {
 }
 
 impl BufferState {
-    fn pop(&mut self) -> Option<Instant> {
+    fn pop(&mut self) -> Option<Duration> {
         let entry = self.entries.pop_front()?;
         (self.base, self.bytes) = (entry.end, self.bytes - entry.changes.len() - ENTRY_BYTES);
         Some(entry.added)
@@ -124,6 +164,6 @@ impl BufferState {
     fn count_up_to(&self, position: Position) -> Option<usize> {
         let count = usize::try_from(position.index.checked_sub(self.base.index)?).ok()?;
         let own = if count == 0 { self.base } else { self.entries.get(count - 1)?.end };
-        (own.digest == position.digest).then_some(count)
+        is_same_state(own, position).then_some(count)
     }
 }

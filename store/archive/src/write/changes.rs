@@ -1,284 +1,304 @@
-//! Uploads the buffer to a timeline.
+//! Uploads the buffer to a folder of this writer.
 //!
-//! Invariants: a writer continues a timeline only if its end is in the member's own history. A file
-//! is named after the end of its predecessor and is created only if it does not exist, so of two
-//! writers only one extends the timeline.
+//! Invariants: no other writer adds to the folder, and the name of a file determines its changes. A
+//! request that fails, is repeated or arrives late therefore does no harm. A batch is deleted only
+//! after its merged file has been read back.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
-use proto::archive::{Position, TimelineHead};
+use proto::archive::TimelineHead;
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 
-use super::{ClusterKeys, Session, Writer};
+use super::ClusterKeys;
+use super::follow::Follower;
+use super::resume::{Resumption, start_after};
+use super::shared::{Session, Shared};
 use crate::error::{ArchiveError, Result};
-use crate::format::{self, CHANGES, HEAD, KEYS};
-use crate::read::chain::MERGED_FILES_MAX;
-use crate::read::timeline::{Timeline, ignore_damage};
-use crate::time::now_ms;
+use crate::format::{self, BATCHES, CHANGES, Entries, FolderName, HEAD, KEYS};
 
-/// How long a change waits for others to share its file.
-const UPLOAD_DELAY: Duration = Duration::from_millis(800);
 /// The uncompressed size at which a file is complete.
 const FILE_BYTES: usize = 4 << 20;
-/// The interval at which the writer updates the head, and at which followers read it.
-const HEAD_INTERVAL: Duration = Duration::from_secs(10);
-/// How often in a row a follower may find the heads unchanged.
-const STALE_READS_MAX: u32 = 2;
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The number of batches that are merged into one file.
+const MERGED_BATCHES: usize = 300;
+/// The number of complete files at which a folder is closed, so that one request lists it.
+const FOLDER_FILES: usize = 500;
+/// How long a member that no longer leads, or that stops, tries to upload its last changes.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) fn run(writer: &Writer) {
-    let mut uploader = Uploader {
-        writer,
-        run: FileRun::default(),
-        saved_head: None,
-        saved_keys: None,
-        followed: FollowedHeads::default(),
-    };
-    writer.repeat(0, RETRY_PAUSE_MAX, || uploader.step());
-    if let Err(error) = uploader.upload_due().and_then(|()| uploader.save_head()) {
-        tracing::warn!(archive = %writer.settings.url, %error, "cannot archive the last changes");
-    }
+pub(super) struct Uploader {
+    shared: Arc<Shared>,
+    random: StdRng,
+    role: Role,
+    folder: OpenFolder,
+    /// The session that has ended because the buffer lost its next changes.
+    previous: Option<Session>,
 }
 
-struct Uploader<'a> {
-    writer: &'a Writer,
-    run: FileRun,
-    saved_head: Option<(Instant, TimelineHead)>,
-    saved_keys: Option<ClusterKeys>,
-    followed: FollowedHeads,
+enum Role {
+    Following(Follower),
+    Writing,
+    /// The member still uploads the entries up to an index, because it may have been the last one
+    /// with a quorum.
+    Finishing {
+        index: u64,
+        since: Duration,
+    },
 }
 
-/// The heads that this member last read as a follower.
+/// The state of the session's current folder.
 #[derive(Default)]
-struct FollowedHeads {
-    heads: Vec<TimelineHead>,
-    read: Option<Instant>,
-    stale_reads: u32,
-    has_other_keys: bool,
+struct OpenFolder {
+    /// The time and the content of the last upload of the head.
+    saved_head: Option<(Duration, TimelineHead)>,
+    keys: Option<ClusterKeys>,
+    files: usize,
+    /// The batches since the last merge, including those whose upload may have failed.
+    batch_paths: Vec<String>,
+    batches: Option<Entries>,
+    has_failed_merge: bool,
 }
 
-/// The latest small files, which will be merged.
-#[derive(Default)]
-struct FileRun {
-    starts: Vec<Position>,
-    changes: Vec<u8>,
-}
-
-impl Uploader<'_> {
-    fn step(&mut self) -> Result<()> {
-        if !self.writer.must_write() {
-            return self.follow();
-        }
-        if self.writer.session().is_none() {
-            self.followed = FollowedHeads::default();
-            let since = Instant::now() - self.writer.buffer.backlog().0;
-            self.writer.state.lock().unrestorable_since.get_or_insert(since);
-            self.begin_session()?;
-        }
-        self.upload_due()?;
-        self.save_head()
+impl Uploader {
+    pub(super) fn new(shared: Arc<Shared>, seed: u64) -> Self {
+        let (random, role) = (StdRng::seed_from_u64(seed), Role::Following(Follower::default()));
+        Self { shared, random, role, folder: OpenFolder::default(), previous: None }
     }
 
-    fn follow(&mut self) -> Result<()> {
-        // A leader that steps down in order to stop may be the last member with a quorum.
-        let flushed = self.upload_due().and_then(|()| self.save_head());
-        let mut state = self.writer.state.lock();
-        (state.session, state.unrestorable_since) = (None, None);
-        drop(state);
-        if self.followed.read.is_none_or(|at| at.elapsed() >= HEAD_INTERVAL) {
-            self.read_heads()?;
-        }
-        if self.followed.stale_reads > STALE_READS_MAX {
-            let text = "the leader's uploads do not arrive here: check its log, and that \
-                --backup-url names the same bucket or shared folder on all members";
-            return Err(ArchiveError::Unavailable(text.to_owned()));
-        }
-        if self.followed.has_other_keys {
-            let text = "the leader has another --backup-public-key than this member";
-            return Err(ArchiveError::Invalid(text.to_owned()));
-        }
-        flushed
+    /// Returns whether the member has no more changes to upload.
+    pub(super) fn is_finished(&self) -> bool {
+        matches!(self.role, Role::Following(_))
     }
 
-    /// Drops the entries that the leader has archived, and notices if it archives nothing here.
-    fn read_heads(&mut self) -> Result<()> {
-        let (bucket, mut heads) = (self.writer.bucket()?, Vec::new());
-        let (own_keys, mut has_other_keys) = (self.writer.settings.public_keys.checksum(), false);
-        for name in Timeline::list_names(bucket)?.iter().rev() {
-            let Some(head) = ignore_damage(Timeline::read_head(bucket, name))? else { continue };
-            let is_own = head.end.is_some_and(|end| self.writer.buffer.release(end));
-            has_other_keys = is_own && head.snapshot.is_some() && head.snapshot_keys != own_keys;
-            heads.push(head);
-            if is_own {
-                break;
+    pub(super) fn step(&mut self) -> Result<()> {
+        let (shared, now) = (Arc::clone(&self.shared), self.shared.now());
+        if shared.is_writer() && !shared.is_stopping() {
+            self.role = Role::Writing;
+        } else if matches!(self.role, Role::Writing) {
+            self.role = Role::Finishing { index: shared.buffer.end().index, since: now };
+        }
+        match &mut self.role {
+            Role::Following(_) if shared.is_stopping() => Ok(()),
+            Role::Following(follower) => follower.step(&shared),
+            Role::Writing => self.upload(None).and_then(|()| self.save_head(false)),
+            &mut Role::Finishing { index, since } => {
+                let result = self.upload(Some(index)).and_then(|()| self.save_head(true));
+                if result.is_ok() {
+                    self.merge_batches();
+                }
+                if result.is_ok() || now.saturating_sub(since) > FINISH_TIMEOUT {
+                    (self.role, self.previous) = (Role::Following(Follower::default()), None);
+                    shared.end_session();
+                    shared.state.lock().unrestorable_since = None;
+                }
+                result
             }
         }
-        let stale_reads = self.followed.stale_reads + 1;
-        // No member writes while there is no leader.
-        let is_stale = heads == self.followed.heads
-            && (stale_reads <= STALE_READS_MAX || self.writer.source.catch_up().is_ok());
-        let stale_reads = if is_stale { stale_reads } else { 0 };
-        self.followed =
-            FollowedHeads { heads, read: Some(Instant::now()), stale_reads, has_other_keys };
-        Ok(())
     }
 
-    fn begin_session(&mut self) -> Result<()> {
-        let Writer { buffer, source, settings, .. } = self.writer;
-        let all = Timeline::list_all(self.writer.bucket()?)?;
-        // Order: a timeline of this cluster that was listed before is not ahead of the buffer now.
-        source.catch_up()?;
-        let (cluster_id, end) = (source.cluster_id()?, buffer.end());
-        let mut by_index = Vec::from_iter(&all);
-        by_index.sort_by_key(|timeline| timeline.end.index);
-        // If the last file is damaged, its name is taken and its end is unknown.
-        let continued = by_index.iter().copied().rfind(|it| {
-            it.changes.last().is_none_or(|last| last.position.index < it.end.index)
-                && buffer.release(it.end)
-        });
-        let own = continued.or(by_index.into_iter().rfind(|it| it.leads_to(cluster_id, end)));
-        let has_snapshot = |it: &&Timeline| it.start().is_some();
-        self.check_encryption(own.filter(has_snapshot).or(all.iter().rfind(has_snapshot)))?;
-        let (timeline, mut head) = match continued {
-            Some(timeline) => (timeline.name.clone(), timeline.current_head()),
-            None => {
-                let timeline = format::new_timeline_name();
-                tracing::info!(archive = %settings.url, timeline, "beginning a new timeline");
-                let (began_ms, first_revision, end) = (now_ms(), end.revision, Some(end));
-                (timeline, TimelineHead { end, began_ms, first_revision, ..Default::default() })
-            }
-        };
-        (head.cluster_id, head.origin_ms) =
-            (cluster_id, own.map_or(head.began_ms, Timeline::origin_ms));
-        let (began, mut state) = (Instant::now(), self.writer.state.lock());
-        state.unrestorable_since.take_if(|_| head.snapshot.is_some());
-        buffer.release(head.end.unwrap_or_default());
-        state.session = Some(Session { began, timeline, head });
-        (self.run, self.saved_head, self.saved_keys) = Default::default();
-        drop(state);
-        self.save_head()
-    }
-
-    /// Keeps a member without a public key from following an encrypted timeline with plain files.
-    fn check_encryption(&self, previous: Option<&Timeline>) -> Result<()> {
-        let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?);
-        if let Some(previous) = previous
-            && !settings.is_local
-            && settings.public_keys.is_empty()
-            && previous.is_encrypted(bucket)?
-        {
-            let text =
-                "the archive is encrypted: give --backup-public-key, or another --backup-url";
-            return Err(ArchiveError::Invalid(text.to_owned()));
+    /// Uploads the whole buffer at once, if the member is the writer.
+    pub(super) fn flush(&mut self) -> Result<()> {
+        match self.role {
+            Role::Writing => self.upload(Some(self.shared.buffer.end().index)),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
-    fn is_finishing(&self) -> bool {
-        self.writer.is_stopping() || !self.writer.must_write()
-    }
-
-    fn upload_due(&mut self) -> Result<()> {
-        let (buffer, last_index) = (&self.writer.buffer, self.writer.buffer.end().index);
-        while let Some(session) = self.writer.session() {
+    /// Uploads the entries up to an index, or else those that have waited long enough.
+    fn upload(&mut self, until: Option<u64>) -> Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let (buffer, last_index) = (&shared.buffer, until.unwrap_or(shared.buffer.end().index));
+        while let Some(session) = self.open_session()? {
             let ((age, bytes), start) = (buffer.backlog(), session.head.end.unwrap_or_default());
-            let is_large = bytes >= FILE_BYTES.min(buffer.bytes_max() / 4);
-            let may_wait = bytes > 0 && age < UPLOAD_DELAY && !is_large && !self.is_finishing();
-            if start.index >= last_index || may_wait {
+            if buffer.start().index > start.index || buffer.end().index < start.index {
+                self.abandon_session(start.revision);
+                continue;
+            }
+            if self.folder.saved_head.is_none() {
+                self.save_head(true)?;
+            }
+            // The rest of the interval is left for the upload itself.
+            let is_due = age >= shared.settings.upload_interval * 4 / 5
+                || bytes >= FILE_BYTES.min(buffer.bytes_max() / 4);
+            if start.index >= last_index || !(is_due || until.is_some()) {
                 break;
             }
-            if !self.upload_after(&session, start)? {
-                self.writer.state.lock().session = None;
+            match buffer.read_after(start, FILE_BYTES) {
+                Some(entries) => self.upload_entries(entries)?,
+                None => self.abandon_session(start.revision),
             }
         }
         Ok(())
     }
 
-    /// Uploads one file. Returns false if the session cannot continue.
-    fn upload_after(&mut self, session: &Session, start: Position) -> Result<bool> {
-        let Writer { buffer, data_keys, settings, .. } = self.writer;
-        let Some((end, changes)) = buffer.read_after(start, FILE_BYTES) else {
-            let (url, revision) = (&settings.url, start.revision);
-            tracing::warn!(archive = %url, revision, "the changes after this revision are no longer buffered");
-            return Ok(false);
-        };
+    fn open_session(&mut self) -> Result<Option<Session>> {
+        let shared = &*self.shared;
+        if let Some(session) = shared.session() {
+            return Ok(Some(session));
+        }
+        let since = shared.now().saturating_sub(shared.buffer.backlog().0);
+        shared.state.lock().unrestorable_since.get_or_insert(since);
+        let (previous, random) = (self.previous.as_ref(), self.random.random());
+        let is_finishing = !matches!(self.role, Role::Writing);
+        let session = Resumption { shared, previous, is_finishing, random }.begin_session()?;
+        let mut state = shared.state.lock();
+        let has_snapshot = session.as_ref().is_some_and(|it| it.head.snapshot.is_some());
+        state.unrestorable_since.take_if(|_| has_snapshot);
+        state.session.clone_from(&session);
+        (self.folder, self.previous) = Default::default();
+        Ok(session)
+    }
+
+    fn abandon_session(&mut self, revision: i64) {
+        let url = &self.shared.settings.url;
+        tracing::warn!(archive = %url, revision, "the changes after this revision are no longer buffered");
+        self.merge_batches();
+        self.previous = self.shared.end_session();
+    }
+
+    fn upload_entries(&mut self, entries: Entries) -> Result<()> {
+        let shared = Arc::clone(&self.shared);
+        // Merging a large batch would only double the traffic.
+        let is_complete = entries.bytes() >= FILE_BYTES / 4;
+        if is_complete {
+            self.merge_batches();
+        }
         // Order: a key is in the archive before the values that it encrypts.
-        self.save_keys(session)?;
-        if self.run.starts.len() == MERGED_FILES_MAX
-            || self.run.changes.len() + changes.len() > FILE_BYTES
-        {
-            self.merge_run(session, start)?;
+        let Some(session) = self.prepare_folder()? else { return Ok(()) };
+        let folder = session.folder.join(if is_complete { CHANGES } else { BATCHES });
+        let (path, file) = entries.encode(&folder, &shared.data_keys)?;
+        if !is_complete && self.folder.batch_paths.len() < 2 * MERGED_BATCHES {
+            self.folder.batch_paths.push(path.clone());
         }
-        let file = format::encode_changes([start, end], &changes, data_keys)?;
-        let (path, stored) = (format::file_path(&session.timeline, CHANGES, start), file.len());
-        if !self.writer.bucket()?.create(&path, file)? {
-            return Ok(false);
+        let (end, stored) = (entries.end(), file.len() as u64);
+        shared.storage()?.put(&path, file)?;
+        shared.update_head(&session.id, |head| head.end = Some(end));
+        shared.buffer.release(end);
+        let mut state = shared.state.lock();
+        state.written.plain += entries.changes.len() as u64;
+        state.written.stored += stored;
+        drop(state);
+        if is_complete {
+            self.folder.files += 1;
+            return Ok(());
         }
-        self.writer.update_head(session, |head| head.end = Some(end));
-        buffer.release(end);
-        self.run.starts.push(start);
-        self.run.changes.extend(&changes);
-        let written = &mut self.writer.state.lock().written_bytes;
-        *written = (written.0 + changes.len() as u64, written.1 + stored as u64);
-        Ok(true)
+        let start = entries.start;
+        let batches = self.folder.batches.get_or_insert(Entries { start, ..Entries::default() });
+        batches.ends.extend(entries.ends);
+        batches.changes.extend(entries.changes);
+        if batches.bytes() >= FILE_BYTES || self.folder.batch_paths.len() >= MERGED_BATCHES {
+            self.merge_batches();
+        }
+        Ok(())
     }
 
-    /// Replaces the first file of the run with a file that has all its changes.
-    fn merge_run(&mut self, session: &Session, end: Position) -> Result<()> {
-        let FileRun { starts, changes } = std::mem::take(&mut self.run);
-        // Merging a few large files would only double the traffic.
-        let Some((first, others)) = starts.split_first().filter(|it| it.1.len() > 3) else {
+    /// Replaces the batches with one file. If that fails, they stay, and the folder is closed.
+    fn merge_batches(&mut self) {
+        let shared = &*self.shared;
+        let (Some(session), Some(batches)) = (shared.session(), self.folder.batches.take()) else {
+            return;
+        };
+        let paths = std::mem::take(&mut self.folder.batch_paths);
+        let merged = write_verified(shared, &session.folder, &batches);
+        self.folder.files += 1;
+        self.folder.has_failed_merge |= merged.is_err();
+        let deleted = merged.and_then(|()| {
+            shared.update_head(&session.id, |head| head.merged_index = batches.end().index);
+            shared.storage()?.delete(paths)
+        });
+        if let Err(error) = deleted {
+            let url = &shared.settings.url;
+            tracing::info!(archive = %url, %error, "small files stay in the archive");
+        }
+    }
+
+    /// Returns the session with a folder that has a head and the current keys, and is not closed.
+    fn prepare_folder(&mut self) -> Result<Option<Session>> {
+        let shared = Arc::clone(&self.shared);
+        let keys = shared.source.cluster_keys()?;
+        let OpenFolder { keys: saved_keys, files, has_failed_merge, .. } = &self.folder;
+        let has_other_keys = saved_keys.is_some() && *saved_keys != keys;
+        let has_lost_keys = std::mem::take(&mut shared.state.lock().has_lost_keys);
+        if has_other_keys || has_lost_keys || *has_failed_merge || *files >= FOLDER_FILES {
+            self.open_next_folder();
+        }
+        let Some(session) = shared.session() else { return Ok(None) };
+        if self.folder.saved_head.is_none() {
+            // The keys are noted first, because a failed request can still write them.
+            self.folder.keys.clone_from(&keys);
+            if let Some(ClusterKeys { owner, content }) = keys {
+                let public_keys = &shared.settings.public_keys;
+                shared.update_head(&session.id, |head| head.owner = owner);
+                if !public_keys.is_empty() {
+                    let path = session.folder.join(KEYS);
+                    shared.storage()?.put(&path, public_keys.seal_bytes(&content)?)?;
+                }
+            }
+            self.put_head()?;
+        }
+        Ok(shared.session())
+    }
+
+    fn open_next_folder(&mut self) {
+        self.merge_batches();
+        let is_written = self.folder.saved_head.is_some();
+        let (now, mut state) = (self.shared.now(), self.shared.state.lock());
+        if let Some(session) = &mut state.session {
+            let (old, uptime_ms) = (session.folder.clone(), session.uptime_ms(now));
+            session.folder = FolderName::new(old.timeline(), old.number + 1, self.random.random());
+            if is_written {
+                session.head =
+                    start_after(&old, TimelineHead { uptime_ms, ..session.head.clone() });
+                session.counted = now;
+            }
+        }
+        self.folder = OpenFolder::default();
+    }
+
+    /// Saves the head if that is forced, if its interval has passed, or if it has news.
+    fn save_head(&mut self, is_forced: bool) -> Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let Some(Session { id, head, .. }) = shared.session() else { return Ok(()) };
+        let events =
+            |it: &TimelineHead| (it.snapshot, it.rehearsed_ms, it.damaged_files, it.pruned_index);
+        let is_recent = self.folder.saved_head.as_ref().is_some_and(|(at, saved)| {
+            shared.now().saturating_sub(*at) < shared.head_interval()
+                && events(saved) == events(&head)
+                && saved.predecessors == head.predecessors
+        });
+        if is_recent && !is_forced {
+            return Ok(());
+        }
+        let time_ms = shared.buffer.clock().now_ms();
+        let is_idle = || head.end.is_some_and(|end| end.index == shared.buffer.end().index);
+        if !is_forced && is_idle() && shared.source.confirm_current().is_ok() && is_idle() {
+            shared.update_head(&id, |head| head.confirmed_ms = time_ms);
+        }
+        let is_new = self.folder.saved_head.is_none();
+        self.prepare_folder()?;
+        if is_new { Ok(()) } else { self.put_head() }
+    }
+
+    fn put_head(&mut self) -> Result<()> {
+        let (now, Some(session)) = (self.shared.now(), self.shared.session()) else {
             return Ok(());
         };
-        let path = |start: &Position| format::file_path(&session.timeline, CHANGES, *start);
-        let file = format::encode_changes([*first, end], &changes, &self.writer.data_keys)?;
-        self.writer.bucket()?.put(&path(first), file)?;
-        self.writer.state.lock().obsolete.extend(others.iter().map(path));
+        let head = TimelineHead { uptime_ms: session.uptime_ms(now), ..session.head };
+        self.shared.storage()?.put(&session.folder.join(HEAD), format::encode_record(&head))?;
+        self.folder.saved_head = Some((now, head));
         Ok(())
     }
+}
 
-    fn save_keys(&mut self, session: &Session) -> Result<()> {
-        let keys = self.writer.source.cluster_keys()?;
-        let Some(keys) = keys.filter(|it| self.saved_keys.as_ref() != Some(it)) else {
-            return Ok(());
-        };
-        let public_keys = &self.writer.settings.public_keys;
-        if !public_keys.is_empty() {
-            let sealed = public_keys.seal_bytes(&keys.content)?;
-            self.writer.bucket()?.put(&format!("{}/{KEYS}", session.timeline), sealed)?;
-        }
-        self.writer.update_head(session, |head| head.owner.clone_from(&keys.owner));
-        self.saved_keys = Some(keys);
-        Ok(())
+/// Writes a complete file of changes, and compares it with the bucket's copy.
+fn write_verified(shared: &Shared, folder: &FolderName, entries: &Entries) -> Result<()> {
+    let (path, file) = entries.encode(&folder.join(CHANGES), &shared.data_keys)?;
+    let storage = shared.storage()?;
+    storage.put(&path, file.clone())?;
+    if storage.get(&path)? != file {
+        storage.delete(vec![path.clone()])?;
+        return Err(ArchiveError::damaged(&path, "was altered by the bucket"));
     }
-
-    fn save_head(&mut self) -> Result<()> {
-        let Some(session) = self.writer.session() else { return Ok(()) };
-        let events = |head: &TimelineHead| (head.snapshot, head.rehearsed_ms, head.damaged_files);
-        match &self.saved_head {
-            // Each event writes the keys again, in case their file was lost.
-            Some((_, saved)) if events(saved) != events(&session.head) => self.saved_keys = None,
-            Some((at, _)) if at.elapsed() < HEAD_INTERVAL && !self.is_finishing() => return Ok(()),
-            _ => {}
-        }
-        self.save_keys(&session)?;
-        let (time_ms, end) = (now_ms(), session.head.end.unwrap_or_default());
-        let is_idle = || self.writer.buffer.end().index == end.index;
-        if is_idle() && !self.is_finishing() && self.writer.source.catch_up().is_ok() && is_idle() {
-            self.writer.update_head(&session, |head| head.confirmed_ms = time_ms);
-        }
-        let (bucket, path) = (self.writer.bucket()?, format!("{}/{HEAD}", session.timeline));
-        let next = format::file_path(&session.timeline, CHANGES, end);
-        // An idle writer has no other occasion to notice that another writer has continued.
-        if ignore_damage(bucket.get(&next))?.is_some() {
-            self.writer.state.lock().session = None;
-        }
-        let Some(Session { head, .. }) = self.writer.session() else { return Ok(()) };
-        bucket.put(&path, format::encode_record(&head))?;
-        if self.saved_head.is_none() && bucket.create(&path, format::encode_record(&head))? {
-            let text = "the server ignores If-None-Match, so two clusters could write one timeline";
-            return Err(ArchiveError::Invalid(text.to_owned()));
-        }
-        self.saved_head = Some((Instant::now(), head));
-        Ok(())
-    }
+    Ok(())
 }

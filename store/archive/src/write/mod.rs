@@ -1,33 +1,39 @@
-//! Writes an archive on two threads: `changes` uploads the buffer, and `upkeep` takes snapshots,
-//! prunes and rehearses.
+//! Writes an archive in two kinds of steps: `changes` uploads the buffer, and `upkeep` takes
+//! snapshots, prunes and rehearses. `archiver` repeats each on a thread.
 //!
-//! Invariant: neither thread holds a lock that the member needs while it waits for the bucket.
+//! Invariants: no step holds a lock that the member needs while it waits for the bucket. Only
+//! `archiver` sleeps, and time and randomness are handed in, so that a simulation can run the
+//! steps.
 
+pub(crate) mod archiver;
 pub(crate) mod buffer;
 mod changes;
-mod clock;
+mod follow;
 mod prune;
+mod resume;
+mod retention;
+mod shared;
 mod upkeep;
 
 use std::io::Write;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
-use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use proto::archive::{Position, TimelineHead};
 
-use crate::bucket::{ArchiveUrl, Bucket};
-use crate::error::{ArchiveError, Result};
-use crate::keys::{PrivateKeys, PublicKeys};
+use crate::bucket::ArchiveUrl;
+use crate::error::Result;
+use crate::keys::PublicKeys;
+use crate::memory::MemoryBucket;
 use crate::read::state::PastState;
+use crate::storage::Storage;
 use buffer::ChangeBuffer;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+use changes::Uploader;
+use shared::{Shared, Task};
+use upkeep::Upkeep;
 
 /// The settings of one archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,11 +49,13 @@ pub struct ArchiveSettings {
     pub retention: Duration,
     /// The size above which the retention is shortened.
     pub bytes_max: Option<u64>,
+    /// The longest time for which a change waits for others to share its upload.
+    pub upload_interval: Duration,
     /// The longest time between two snapshots of a store that changes.
     pub snapshot_interval: Duration,
     /// The time between two rehearsals.
     pub rehearsal_interval: Option<Duration>,
-    /// The folder for temporary files.
+    /// The folder for temporary files, which is on the volume of the member's data.
     pub scratch: PathBuf,
 }
 
@@ -75,7 +83,13 @@ pub trait ArchiveSource: Send + Sync + 'static {
     /// Waits until the buffer has every entry that was committed before the call.
     fn catch_up(&self) -> Result<()>;
 
-    /// Captures the current state, and calls `open` with it.
+    /// Like [`Self::catch_up`], but a standby also waits for the writes of its source. Only then is
+    /// the archive marked as complete up to the time of the call.
+    fn confirm_current(&self) -> Result<()> {
+        self.catch_up()
+    }
+
+    /// Captures the current state, and calls `open` with it. The position needs no time.
     fn snapshot(&self, open: OpenSnapshot<'_>) -> Result<()>;
 
     /// Hashes the current state, restores the state that `fetch` returns for its position, and
@@ -101,7 +115,9 @@ pub struct ArchiveStatus {
     pub retained: Duration,
     /// Whether a shared archive lacks the keys of its `engram cluster`, for want of a public key.
     pub lacks_keys: bool,
-    /// The last error of either thread, unless it has succeeded since.
+    /// Whether the archive is a folder on the volume of the member's data.
+    pub is_on_data_volume: bool,
+    /// The last error of a task, unless that task has succeeded since.
     pub error: Option<String>,
 }
 
@@ -112,76 +128,51 @@ impl ArchiveStatus {
     }
 }
 
-/// The running writer of one archive.
-pub struct Archiver {
-    shared: Arc<Writer>,
-    uploads: JoinHandle<()>,
+/// The writer of one archive. It acts only when one of its steps is called.
+pub struct ArchiveWriter {
+    shared: Arc<Shared>,
+    uploader: Mutex<Uploader>,
+    upkeep: Mutex<Upkeep>,
 }
 
-/// The state that both threads share.
-struct Writer {
-    settings: ArchiveSettings,
-    buffer: Arc<ChangeBuffer>,
-    source: Arc<dyn ArchiveSource>,
-    bucket: OnceLock<Bucket>,
-    /// A key that never leaves this process. It lets a rehearsal read the files of this process.
-    own_key: PrivateKeys,
-    /// The keys for snapshots and changes.
-    data_keys: PublicKeys,
-    is_stopping: AtomicBool,
-    state: Mutex<WriterState>,
-}
-
-#[derive(Default)]
-struct WriterState {
-    session: Option<Session>,
-    /// Since when the writer has not known of a snapshot that its changes continue.
-    unrestorable_since: Option<Instant>,
-    /// The size of the changes that this process has written: uncompressed, and as stored.
-    written_bytes: (u64, u64),
-    archive_bytes: u64,
-    retained: Duration,
-    /// The files that were merged into others.
-    obsolete: Vec<String>,
-    errors: [Option<String>; 2],
-}
-
-/// A period in which only this process extends a timeline.
-#[derive(Clone)]
-struct Session {
-    began: Instant,
-    timeline: String,
-    head: TimelineHead,
-}
-
-impl Archiver {
-    /// Starts the threads. An archive that cannot be reached is reported and retried.
-    pub fn start(
+impl ArchiveWriter {
+    /// Creates a writer. `seed` determines the names of its folders, and must differ from that of
+    /// any other writer.
+    pub fn new(
         settings: ArchiveSettings,
         buffer: Arc<ChangeBuffer>,
         source: Arc<dyn ArchiveSource>,
-    ) -> std::io::Result<Self> {
-        let mut data_keys =
-            if settings.is_local { PublicKeys::default() } else { settings.public_keys.clone() };
-        let own_key =
-            settings.rehearsal_interval.map(|_| data_keys.add_generated()).unwrap_or_default();
-        let (bucket, is_stopping, state) = Default::default();
-        let shared = Arc::new(Writer {
-            settings,
-            buffer,
-            source,
-            bucket,
-            own_key,
-            data_keys,
-            is_stopping,
-            state,
-        });
-        let spawn = |name: &str, run: fn(&Writer)| {
-            let shared = Arc::clone(&shared);
-            std::thread::Builder::new().name(name.to_owned()).spawn(move || run(&shared))
-        };
-        spawn("archive-upkeep", upkeep::run)?;
-        Ok(Self { uploads: spawn("archive-changes", changes::run)?, shared })
+        seed: u64,
+    ) -> Self {
+        let shared = Arc::new(Shared::new(settings, buffer, source));
+        let uploader = Uploader::new(Arc::clone(&shared), seed).into();
+        Self { shared, uploader, upkeep: Mutex::default() }
+    }
+
+    /// Makes a new writer use a bucket in memory instead of its URL.
+    #[must_use]
+    pub fn in_memory(self, bucket: MemoryBucket) -> Self {
+        self.shared.storage.get_or_init(|| Storage::Memory(bucket));
+        self
+    }
+
+    /// Uploads the changes that are due. A follower instead drops those that the leader has
+    /// archived. Returns whether the step has succeeded; the status has its error.
+    pub fn upload(&self) -> bool {
+        self.shared.run(Task::Upload, || self.uploader.lock().step())
+    }
+
+    /// Prunes, takes a snapshot and rehearses, as far as these are due. Returns whether the step
+    /// has succeeded.
+    pub fn maintain(&self) -> bool {
+        let flush = || self.uploader.lock().flush();
+        self.shared.run(Task::Upkeep, || self.upkeep.lock().step(&self.shared, &flush))
+    }
+
+    /// Makes the next uploads finish the work of this member. Returns whether they have done so.
+    pub fn stop(&self) -> bool {
+        self.shared.is_stopping.store(true, Ordering::Relaxed);
+        self.uploader.try_lock().is_some_and(|uploader| uploader.is_finished())
     }
 
     /// Returns the settings.
@@ -191,88 +182,6 @@ impl Archiver {
 
     /// Returns the current status.
     pub fn status(&self) -> ArchiveStatus {
-        let (is_writer, (backlog, _)) = (self.shared.must_write(), self.shared.buffer.backlog());
-        let state = self.shared.state.lock();
-        let gap = backlog.max(state.unrestorable_since.map_or(Duration::ZERO, |it| it.elapsed()));
-        let head = state.session.as_ref().map(|it| it.head.clone()).unwrap_or_default();
-        let ArchiveSettings { is_local, public_keys, .. } = self.settings();
-        ArchiveStatus {
-            is_writer,
-            gap: if is_writer { gap } else { Duration::ZERO },
-            bytes: state.archive_bytes,
-            retained: if is_writer { state.retained } else { Duration::ZERO },
-            lacks_keys: !is_local && !head.owner.is_empty() && public_keys.is_empty(),
-            head,
-            error: state.errors.iter().flatten().next().cloned(),
-        }
-    }
-
-    /// Makes the writer upload the rest of the buffer and stop. Returns whether it has done so.
-    pub fn stop(&self) -> bool {
-        self.shared.is_stopping.store(true, Ordering::Relaxed);
-        self.uploads.thread().unpark();
-        self.uploads.is_finished()
-    }
-}
-
-impl Drop for Archiver {
-    fn drop(&mut self) {
-        self.stop();
-    }
-}
-
-impl Writer {
-    fn must_write(&self) -> bool {
-        self.settings.is_local || self.source.is_leader()
-    }
-
-    fn is_stopping(&self) -> bool {
-        self.is_stopping.load(Ordering::Relaxed)
-    }
-
-    fn session(&self) -> Option<Session> {
-        self.state.lock().session.clone()
-    }
-
-    /// Changes the record of a timeline, unless its session has ended.
-    fn update_head(&self, session: &Session, update: impl FnOnce(&mut TimelineHead)) {
-        if let Some(current) =
-            self.state.lock().session.as_mut().filter(|it| it.began == session.began)
-        {
-            update(&mut current.head);
-        }
-    }
-
-    fn bucket(&self) -> Result<&Bucket> {
-        match self.bucket.get() {
-            Some(bucket) => Ok(bucket),
-            None => Bucket::open_for_writing(&self.settings.url)
-                .map(|it| self.bucket.get_or_init(|| it)),
-        }
-    }
-
-    /// Repeats a thread's step until the writer stops. After an error, the pause doubles.
-    fn repeat(&self, thread: usize, pause_max: Duration, mut step: impl FnMut() -> Result<()>) {
-        let (url, mut pause, mut warned) = (&self.settings.url, POLL_INTERVAL, None::<Instant>);
-        while !self.is_stopping() {
-            let panicked = |_| Err(ArchiveError::Unavailable("the writer panicked".to_owned()));
-            let error = catch_unwind(AssertUnwindSafe(&mut step)).unwrap_or_else(panicked).err();
-            match &error {
-                Some(error)
-                    if !self.is_stopping()
-                        && warned.is_none_or(|it| it.elapsed() > WARNING_INTERVAL) =>
-                {
-                    tracing::warn!(archive = %url, %error, "cannot update the backup archive");
-                    warned = Some(Instant::now());
-                }
-                None if warned.take().is_some() => {
-                    tracing::info!(archive = %url, "the backup archive works again")
-                }
-                _ => {}
-            }
-            pause = if error.is_some() { (pause * 2).min(pause_max) } else { POLL_INTERVAL };
-            self.state.lock().errors[thread] = error.map(|error| error.to_string());
-            std::thread::park_timeout(pause);
-        }
+        self.shared.status()
     }
 }

@@ -1,288 +1,367 @@
-//! Takes snapshots, prunes the archive, and rehearses restores.
+//! Surveys and prunes the archive, takes snapshots, and rehearses restores.
 //!
-//! Invariant: a snapshot is written only after its timeline has all changes up to it, so it belongs
-//! to that history.
+//! Only a survey lists the archive. The other decisions use its result and the writer's counters.
+//!
+//! Invariant: a snapshot is written only after its timeline has all changes up to it.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use proto::archive::Position;
 
-use super::prune::Pruner;
-use super::{POLL_INTERVAL, Session, Writer};
+use super::prune::{Pruner, Survey};
+use super::resume::{HANDOVER, record_handover};
+use super::shared::{Session, Shared, Task, WrittenBytes};
 use crate::error::{ArchiveError, Result};
-use crate::format::{self, SNAPSHOTS, SnapshotChecksum};
+use crate::format::{FolderName, SnapshotChecksum, SnapshotFile};
 use crate::read::Archive;
-use crate::read::timeline::{Target, Timeline};
-use crate::time::now_ms;
+use crate::read::assemble::list_timelines;
+use crate::read::folder::Folder;
+use crate::read::inspect::InspectionDepth;
+use crate::read::target::Target;
+use crate::read::timeline::Timeline;
 
-const LIST_INTERVAL: Duration = Duration::from_secs(60);
+/// The longest time between two surveys while the store changes.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(600);
 /// The least uncompressed size of changes that causes a snapshot, which keeps restores short.
 const CHANGES_BYTES_MIN: u64 = 256 << 20;
-/// How long a captured state waits for its changes to be uploaded.
-const UPLOAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest wait for the first rehearsal of a timeline, and after a failed one.
 const UNPROVEN_PAUSE: Duration = Duration::from_secs(3600);
-const ROUNDS_PER_CHECK: u32 = 10;
+/// The first wait after a failed pruning, or a rehearsal that had no result.
+const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
-pub(super) fn run(writer: &Writer) {
-    let mut current = None::<Upkeep<'_>>;
-    writer.repeat(1, LIST_INTERVAL / 4, || {
-        let Some(session) = writer.session() else { return Ok(()) };
-        current.take_if(|it| it.session.began != session.began);
-        let upkeep = current.get_or_insert_with(|| Upkeep::new(writer, session.clone()));
-        upkeep.session = session;
-        upkeep.step()
-    });
-}
+/// A function that uploads the whole buffer.
+type Flush<'a> = &'a dyn Fn() -> Result<()>;
 
-struct Upkeep<'a> {
-    writer: &'a Writer,
-    session: Session,
-    /// The time of the last complete round, and the stored bytes that were written until then.
-    last_round: Option<(Instant, u64)>,
+/// The facts that the upkeep of one session has learned.
+#[derive(Default)]
+pub(super) struct Upkeep {
+    session_id: FolderName,
+    last_survey: Option<LastSurvey>,
     /// The uncompressed bytes that were written before the newest snapshot, or before the session.
     plain_bytes_before: u64,
     pruner: Pruner,
-    checked: Instant,
-    checked_all: Option<Instant>,
+    /// The wait after a failed pruning. It doubles, because a bucket can forbid deletions for good.
+    pruning_pause: Option<Duration>,
     has_own_snapshot: bool,
+    /// Whether a rehearsal has shown that the newest chain does not restore the live state.
     must_replace_snapshot: bool,
+    /// The time of the last rehearsal if it had no result, and the wait after it.
+    rehearsal_retry: Option<(Duration, Duration)>,
+    /// Whether this session began the first timeline of a restored `engram cluster`.
+    awaits_handover: bool,
 }
 
-impl<'a> Upkeep<'a> {
-    fn new(writer: &'a Writer, session: Session) -> Self {
-        let plain_bytes_before = writer.state.lock().written_bytes.0;
-        Self {
-            writer,
-            session,
-            last_round: None,
-            plain_bytes_before,
-            pruner: Pruner::default(),
-            checked: Instant::now(),
-            checked_all: None,
-            has_own_snapshot: false,
-            must_replace_snapshot: false,
+struct LastSurvey {
+    time: Duration,
+    /// The end of the buffer and the counters at that time.
+    index: u64,
+    written: WrittenBytes,
+    /// The snapshot from which the latest state can be restored, and the size of its changes.
+    newest: Option<(SnapshotFile, u64)>,
+}
+
+impl Upkeep {
+    pub(super) fn step(&mut self, shared: &Shared, flush: Flush<'_>) -> Result<()> {
+        let Some(Session { id, head, .. }) = find_session(shared) else { return Ok(()) };
+        if id != self.session_id {
+            let is_new_store = head.parent.is_empty()
+                && !head.predecessors.is_empty()
+                && head.predecessors.iter().all(|it| !it.is_same_store);
+            let plain_bytes_before = shared.state.lock().written.plain;
+            *self = Self {
+                session_id: id,
+                plain_bytes_before,
+                awaits_handover: is_new_store,
+                ..Self::default()
+            };
+        }
+        let result = UpkeepStep { upkeep: self, shared, flush }.run();
+        match result {
+            Err(_) if find_session(shared).is_none_or(|it| it.id != self.session_id) => Ok(()),
+            result => result,
         }
     }
+}
 
-    fn step(&mut self) -> Result<()> {
-        let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?);
-        let periods = [settings.snapshot_interval, settings.retention]
-            .into_iter()
-            .chain(settings.rehearsal_interval);
-        let interval = periods.map(|period| period / 4).fold(LIST_INTERVAL, Duration::min);
-        let written = self.writer.state.lock().written_bytes.1;
-        let growth_max = settings.bytes_max.map_or(u64::MAX, |max| max / 16);
-        if self
-            .last_round
-            .is_some_and(|(at, before)| at.elapsed() < interval && written - before < growth_max)
-        {
-            return Ok(());
-        }
+/// Returns the session, unless it only finishes its uploads.
+fn find_session(shared: &Shared) -> Option<Session> {
+    shared.session().filter(|_| shared.is_writer() && !shared.is_stopping())
+}
+
+fn interrupted() -> ArchiveError {
+    ArchiveError::Unavailable("the upload of changes was interrupted".to_owned())
+}
+
+struct UpkeepStep<'a> {
+    upkeep: &'a mut Upkeep,
+    shared: &'a Shared,
+    flush: Flush<'a>,
+}
+
+impl UpkeepStep<'_> {
+    fn run(&mut self) -> Result<()> {
+        self.finish_handover()?;
         // Order: pruning makes space for a snapshot, but a bucket that forbids it still gets one.
-        let mut pruned = self.prune();
-        if self.is_snapshot_due(&Timeline::list(bucket, &self.session.timeline)?) {
+        if self.is_survey_due() {
+            self.survey()?;
+        }
+        if self.is_snapshot_due()? {
             self.take_snapshot()?;
-            pruned = self.prune();
+            self.survey()?;
             // The error makes the writer pause, in case the bucket alters every upload.
-            if self.must_replace_snapshot {
+            if self.upkeep.last_survey.as_ref().is_some_and(|it| it.newest.is_none()) {
                 return Err(ArchiveError::Unavailable("a new snapshot was altered".to_owned()));
             }
         }
-        if self.is_rehearsal_due() {
-            self.rehearse()?;
+        if self.is_rehearsal_due()? {
+            let (shared, now) = (self.shared, self.shared.now());
+            let pause = self.upkeep.rehearsal_retry.map_or(RETRY_PAUSE, |it| it.1 * 2);
+            let has_result = shared.run(Task::Rehearsal, || self.rehearse());
+            self.upkeep.rehearsal_retry = (!has_result).then_some((now, pause.min(UNPROVEN_PAUSE)));
         }
-        if !self.must_replace_snapshot && self.checked.elapsed() >= interval * ROUNDS_PER_CHECK {
-            self.check_newest_chain()?;
-            self.check_all_files()?;
-        }
-        pruned?;
-        self.last_round = Some((Instant::now(), written)).filter(|_| !self.must_replace_snapshot);
         Ok(())
     }
 
-    fn prune(&mut self) -> Result<()> {
-        let (settings, bucket) = (&self.writer.settings, self.writer.bucket()?);
-        let obsolete = std::mem::take(&mut self.writer.state.lock().obsolete);
-        bucket.delete(obsolete)?;
-        let Some(Session { timeline, head, .. }) = self.current_session() else { return Ok(()) };
+    fn session(&self) -> Result<Session> {
+        find_session(self.shared)
+            .filter(|it| it.id == self.upkeep.session_id)
+            .ok_or_else(interrupted)
+    }
+
+    /// Returns the time since an uptime.
+    fn measure_since(&self, session: &Session, uptime_ms: u64) -> Duration {
+        Duration::from_millis(session.uptime_ms(self.shared.now()).saturating_sub(uptime_ms))
+    }
+
+    fn finish_handover(&mut self) -> Result<()> {
+        let session = self.session()?;
+        if self.upkeep.awaits_handover && self.measure_since(&session, 0) >= HANDOVER {
+            if !session.head.owner.is_empty() {
+                let all = list_timelines(self.shared.storage()?, None)?;
+                let uptime_ms = session.uptime_ms(self.shared.now());
+                self.shared.update_head(&session.id, |head| record_handover(head, &all, uptime_ms));
+            }
+            self.upkeep.awaits_handover = false;
+        }
+        Ok(())
+    }
+
+    fn is_survey_due(&self) -> bool {
+        let (Some(last), settings) = (&self.upkeep.last_survey, &self.shared.settings) else {
+            return true;
+        };
+        let (idle, elapsed) = (
+            settings.snapshot_interval.min(settings.retention),
+            self.shared.now().saturating_sub(last.time),
+        );
+        let has_changed = self.shared.buffer.end().index != last.index;
+        let growth = self.shared.state.lock().written.stored - last.written.stored;
+        let has_grown = settings.bytes_max.is_some_and(|max| growth > max / 16);
+        let interval = match self.upkeep.pruning_pause {
+            Some(pause) => pause,
+            None if has_grown => Duration::ZERO,
+            None if has_changed => SURVEY_INTERVAL.min(idle / 4),
+            None => idle,
+        };
+        elapsed >= interval.min(idle)
+    }
+
+    /// Lists the archive with the head that this writer has in memory, which a full volume may
+    /// lack.
+    fn list(&self, archive: &Archive) -> Result<(Session, Vec<Timeline>, usize)> {
+        let session = self.session()?;
+        let (head, merged_index) = (Some(session.head.clone()), session.head.merged_index);
+        let own = Folder::list(&archive.storage, &session.folder, head, merged_index)?;
+        let all = list_timelines(&archive.storage, Some(&own))?;
+        let at = all.iter().position(|it| it.has_folder(&session.folder)).ok_or_else(|| {
+            ArchiveError::Unavailable("another writer is ahead of this member".to_owned())
+        })?;
+        Ok((session, all, at))
+    }
+
+    fn survey(&mut self) -> Result<()> {
+        let (shared, archive) = (self.shared, self.shared.open_archive()?);
+        // The uploader reports its own errors.
+        drop((self.flush)());
+        let (time, index, written) =
+            (shared.now(), shared.buffer.end().index, shared.state.lock().written);
+        let (session, all, at) = self.list(&archive)?;
+        let (own, uptime_ms) = (&all[at], session.uptime_ms(time));
+        let survey =
+            Survey { archive: &archive, all: &all, own, folder: &session.folder, uptime_ms };
+        let (damaged_files, restorable_from) = self.find_damage(&survey)?;
+        self.prune(&survey, &session);
+        let pruner = &self.upkeep.pruner;
+        let newest = own.snapshots.iter().rfind(|it| pruner.is_usable(it));
+        let later = |index: u64| own.changes.files().iter().filter(move |it| it.end.index > index);
+        // Release 0.3.0 archives no limits and quotas, and prunes its files without regard to
+        // these.
+        let newest = newest.filter(|it| {
+            let index = it.position.index;
+            it.uptime_ms.is_some()
+                && restorable_from.is_some_and(|from| from <= index)
+                && !later(index).any(|it| it.is_format_1())
+        });
+        let newest =
+            newest.map(|it| (it.clone(), later(it.position.index).map(|it| it.bytes).sum()));
+        let damaged_files = damaged_files.max(pruner.altered.len()) as u32;
+        shared.update_head(&session.id, |head| head.damaged_files = damaged_files);
+        let mut state = shared.state.lock();
+        match restorable_from {
+            Some(_) => state.unrestorable_since = None,
+            None => _ = state.unrestorable_since.get_or_insert(time),
+        }
+        state.has_lost_keys |= !shared.settings.public_keys.is_empty()
+            && own.expects_keys()
+            && own.last_folder().name == session.folder
+            && !own.last_folder().has_keys;
+        state.archive_bytes = pruner.bytes;
+        state.oldest_ms = pruner.oldest.as_ref().map(|it| it.position.time_ms);
+        drop(state);
+        self.upkeep.last_survey = Some(LastSurvey { time, index, written, newest });
+        Ok(())
+    }
+
+    /// Returns the number of damaged files, and the index from which the end can be restored.
+    fn find_damage(&mut self, survey: &Survey<'_>) -> Result<(usize, Option<u64>)> {
+        let (mut damage, mut restorable_from) = (Vec::new(), None);
+        for timeline in survey.all.iter().filter(|it| it.head.owner == survey.own.head.owner) {
+            let found = survey.archive.inspect_to(timeline, InspectionDepth::Names)?;
+            if timeline.name == survey.own.name {
+                let last = found.ranges.last().filter(|it| it.last.index >= timeline.end.index);
+                restorable_from = last.map(|it| it.first.index);
+            }
+            damage.extend(found.damage);
+        }
+        self.upkeep.pruner.check_altered(survey)?;
+        if let Some(error) =
+            damage.last().filter(|_| survey.own.head.damaged_files as usize != damage.len())
+        {
+            tracing::error!(archive = %self.shared.settings.url, %error, "the archive is damaged");
+        }
+        Ok((damage.len(), restorable_from))
+    }
+
+    fn prune(&mut self, survey: &Survey<'_>, session: &Session) {
+        let (settings, pruner) = (&self.shared.settings, &mut self.upkeep.pruner);
         // Another limit clears the warning.
-        let limit_mib = settings
-            .bytes_max
-            .and_then(|it| it.div_ceil(1 << 20).try_into().ok())
-            .unwrap_or(u32::MAX);
-        let was_shortened = head.shortened_under_mib == limit_mib;
-        self.pruner.is_shortened = was_shortened;
-        let pruned = self.pruner.prune(bucket, &timeline, settings, now_ms());
-        let Pruner { bytes, oldest_ms, is_shortened, ref altered, .. } = self.pruner;
-        if is_shortened && !was_shortened {
+        let limit_mib = settings.bytes_max.and_then(|it| it.div_ceil(1 << 20).try_into().ok());
+        let limit_mib = limit_mib.unwrap_or(u32::MAX);
+        let was_shortened = session.head.shortened_under_mib == limit_mib;
+        pruner.is_shortened = was_shortened;
+        let has_pruned = self.shared.run(Task::Pruning, || pruner.prune(survey, settings));
+        if pruner.is_shortened && !was_shortened {
             let text = "the size limit or another program has removed points within the retention";
             tracing::warn!(archive = %settings.url, "{text}");
         }
-        let newest = head.snapshot.map(|it| format::file_path(&timeline, SNAPSHOTS, it));
-        self.must_replace_snapshot |= newest.is_some_and(|path| altered.contains(&path));
-        self.writer.update_head(&self.session, |head| {
-            head.shortened_under_mib = if is_shortened { limit_mib } else { 0 };
-            head.damaged_files = head.damaged_files.max(altered.len() as u32);
+        self.shared.update_head(&session.id, |head| {
+            head.shortened_under_mib = if pruner.is_shortened { limit_mib } else { 0 };
+            head.pruned_index = head.pruned_index.max(pruner.pruned_index);
         });
-        let mut state = self.writer.state.lock();
-        (state.archive_bytes, state.retained) = (bytes, oldest_ms.map(age).unwrap_or_default());
-        pruned
+        let pause = self.upkeep.pruning_pause.map_or(RETRY_PAUSE, |it| it.saturating_mul(2));
+        self.upkeep.pruning_pause = (!has_pruned).then_some(pause);
     }
 
-    fn is_snapshot_due(&self, timeline: &Timeline) -> bool {
-        let (settings, mut state) = (&self.writer.settings, self.writer.state.lock());
-        let Some(newest) = timeline.snapshots.last().filter(|_| !self.must_replace_snapshot) else {
-            state.unrestorable_since.get_or_insert_with(Instant::now);
-            return true;
+    fn is_snapshot_due(&self) -> Result<bool> {
+        let (session, settings) = (self.session()?, &self.shared.settings);
+        let last = self.upkeep.last_survey.as_ref().filter(|_| !self.upkeep.must_replace_snapshot);
+        let Some(LastSurvey { newest: Some((newest, changes_bytes)), written: before, .. }) = last
+        else {
+            return Ok(true);
         };
-        state.unrestorable_since = None;
-        let Position { index, time_ms, .. } = newest.position;
-        let later = timeline.changes.iter().filter(|file| file.position.index >= index);
-        let stored: u64 = later.map(|file| file.bytes).sum();
-        let plain = state.written_bytes.0 - self.plain_bytes_before;
-        let is_long = stored > newest.bytes && plain.max(stored) > CHANGES_BYTES_MIN;
-        let is_large = settings.bytes_max.is_some_and(|max| stored > max.max(newest.bytes) / 4);
-        let is_old = age(time_ms) >= settings.snapshot_interval.min(settings.retention);
-        let has_other_keys = self.session.head.snapshot_keys != settings.public_keys.checksum();
-        has_other_keys || timeline.end.index > index && (is_long || is_large || is_old)
+        let (written, bytes) = (self.shared.state.lock().written, newest.bytes.unwrap_or(0));
+        let stored = changes_bytes + (written.stored - before.stored);
+        let plain = written.plain - self.upkeep.plain_bytes_before;
+        let is_long = stored > bytes && plain.max(stored) > CHANGES_BYTES_MIN;
+        let is_large = settings.bytes_max.is_some_and(|max| stored > max.max(bytes) / 4);
+        let age = self.measure_since(&session, newest.uptime_ms.unwrap_or(0));
+        let is_old = age >= settings.snapshot_interval.min(settings.retention);
+        let has_changed = session.head.end.is_some_and(|end| end.index > newest.position.index);
+        let has_other_keys = session.head.snapshot_keys != settings.public_keys.checksum();
+        Ok(has_other_keys || has_changed && (is_long || is_large || is_old))
     }
 
     fn take_snapshot(&mut self) -> Result<()> {
-        let (writer, plain_bytes) = (self.writer, self.writer.state.lock().written_bytes.0);
-        writer.source.snapshot(&|position, write| {
-            self.wait_until_archived(position)?;
-            let path = format::file_path(&self.session.timeline, SNAPSHOTS, position);
-            let checksum = writer.bucket()?.upload(&path, |output| {
-                SnapshotChecksum::measure(position, output, |it| writer.data_keys.seal(it, write))
-            })?;
-            writer.bucket()?.put(&checksum.path(&self.session.timeline), Vec::new())?;
-            writer.update_head(&self.session, |head| {
-                head.snapshot = Some(position);
-                head.snapshot_keys = writer.settings.public_keys.checksum();
+        let (shared, plain_bytes) = (self.shared, self.shared.state.lock().written.plain);
+        // The next attempt prunes first, in case the volume is full.
+        self.upkeep.last_survey = None;
+        shared.source.snapshot(&|position, write| {
+            let (now, time_ms) = (shared.now(), shared.buffer.clock().now_ms());
+            let (session, storage) = (self.upload_until(position)?, shared.storage()?);
+            let (position, uptime_ms) = (Position { time_ms, ..position }, session.uptime_ms(now));
+            let mut file = SnapshotFile::new(&session.folder.path, position, Some(uptime_ms));
+            file.checksum = Some(storage.upload(&file.path, |output| {
+                let checksum =
+                    SnapshotChecksum::measure(output, |it| shared.data_keys.seal(it, write))?;
+                // The next leader may have pruned the changes after this snapshot by now.
+                self.session().map(|_| checksum)
+            })?);
+            storage.put(&file.checksum_path().expect("it has a checksum"), Vec::new())?;
+            shared.update_head(&session.id, |head| {
+                (head.snapshot, head.snapshot_path) = (Some(position), file.path.clone());
+                head.snapshot_keys = shared.settings.public_keys.checksum();
             });
-            tracing::info!(archive = %writer.settings.url, path, "archived a snapshot");
+            tracing::info!(archive = %shared.settings.url, path = file.path, "archived a snapshot");
             Ok(())
         })?;
-        let mut state = writer.state.lock();
-        if state.session.as_ref().is_some_and(|it| it.timeline == self.session.timeline) {
-            state.unrestorable_since = None;
-        }
-        (self.plain_bytes_before, self.has_own_snapshot, self.must_replace_snapshot) =
-            (plain_bytes, true, false);
+        self.upkeep.plain_bytes_before = plain_bytes;
+        (self.upkeep.has_own_snapshot, self.upkeep.must_replace_snapshot) = (true, false);
         Ok(())
     }
 
-    fn current_session(&self) -> Option<Session> {
-        self.writer
-            .session()
-            .filter(|it| it.began == self.session.began && !self.writer.is_stopping())
-    }
-
-    fn wait_until_archived(&self, position: Position) -> Result<()> {
-        let began = Instant::now();
-        while let Some(session) =
-            self.current_session().filter(|_| began.elapsed() < UPLOAD_TIMEOUT)
-        {
-            if session.head.end.is_some_and(|end| end.index >= position.index) {
-                return Ok(());
-            }
-            std::thread::sleep(POLL_INTERVAL);
+    /// Uploads the changes up to a state that was just captured, and returns the session.
+    fn upload_until(&self, position: Position) -> Result<Session> {
+        // A state is visible shortly before its entry is in the buffer.
+        if self.shared.buffer.end().index < position.index {
+            self.shared.source.catch_up()?;
         }
-        Err(ArchiveError::Unavailable("the upload of changes was interrupted".to_owned()))
+        (self.flush)()?;
+        let is_uploaded = |it: &Session| it.head.end.is_some_and(|end| end.index >= position.index);
+        Some(self.session()?).filter(is_uploaded).ok_or_else(interrupted)
     }
 
-    /// Asks for a new snapshot if a file that the latest state needs was deleted or cut short.
-    fn check_newest_chain(&mut self) -> Result<()> {
-        let mut timeline = Timeline::list(self.writer.bucket()?, &self.session.timeline)?;
-        timeline.snapshots.drain(..timeline.snapshots.len().saturating_sub(1));
-        let newest = timeline.snapshots.first().map(|file| file.position);
-        timeline.checksums.retain(|it| Some(it.position) == newest);
-        timeline.changes =
-            timeline.changes_from(timeline.start().unwrap_or_default().index).to_vec();
-        let found = self.open_archive()?.inspect(&timeline, false)?;
-        self.must_replace_snapshot =
-            found.ranges.last().is_none_or(|it| it.last.index < timeline.end.index);
-        self.checked_all
-            .take_if(|_| !found.damage.is_empty() || self.session.head.damaged_files > 0);
-        self.checked = Instant::now();
-        Ok(())
-    }
-
-    /// Counts the damaged files of all periods, once in each snapshot interval.
-    fn check_all_files(&mut self) -> Result<()> {
-        let settings = &self.writer.settings;
-        if self.checked_all.is_some_and(|at| at.elapsed() < settings.snapshot_interval) {
-            return Ok(());
-        }
-        let (archive, mut damage) = (self.open_archive()?, Vec::new());
-        let all = Timeline::list_all(&archive.bucket)?;
-        for timeline in all.iter().filter(|it| it.head.owner == self.session.head.owner) {
-            damage.extend(archive.inspect(timeline, false)?.damage);
-        }
-        self.pruner.check_altered(&archive.bucket, &all)?;
-        if let Some(error) = damage.last() {
-            tracing::error!(archive = %settings.url, %error, "the archive is damaged");
-        }
-        let count = damage.len().max(self.pruner.altered.len()) as u32;
-        self.writer.update_head(&self.session, |head| head.damaged_files = count);
-        self.checked_all = Some(Instant::now());
-        Ok(())
-    }
-
-    fn open_archive(&self) -> Result<Archive> {
-        let (keys, scratch) = (self.writer.own_key.clone(), self.writer.settings.scratch.clone());
-        Ok(Archive { bucket: self.writer.bucket()?.clone(), keys, scratch })
-    }
-
-    fn is_rehearsal_due(&self) -> bool {
-        let Session { timeline, head, .. } = &self.session;
-        let last_ms = format::parse_timeline_name(timeline).unwrap_or(0).max(head.rehearsed_ms);
-        let pause_max = if head.rehearsal_failed || head.rehearsed_ms == 0 {
-            UNPROVEN_PAUSE
-        } else {
-            Duration::MAX
+    fn is_rehearsal_due(&self) -> Result<bool> {
+        let (session, Some(interval)) = (self.session()?, self.shared.settings.rehearsal_interval)
+        else {
+            return Ok(false);
         };
-        self.writer.settings.rehearsal_interval.is_some_and(|it| age(last_ms) >= it.min(pause_max))
+        if let Some((at, pause)) = self.upkeep.rehearsal_retry {
+            return Ok(self.shared.now().saturating_sub(at) >= pause.min(interval));
+        }
+        let is_unproven = session.head.rehearsal_failed || session.head.rehearsed_ms == 0;
+        let pause = if is_unproven { interval.min(UNPROVEN_PAUSE) } else { interval };
+        Ok(self.measure_since(&session, session.head.rehearsed_uptime_ms) >= pause)
     }
 
+    /// Records whether the archive restores the live state.
+    ///
+    /// *Errors*: the bucket, the member or its disk failed, so that the rehearsal has no result.
     fn rehearse(&mut self) -> Result<()> {
-        let Writer { settings, data_keys, source, .. } = self.writer;
+        let (shared, archive) = (self.shared, self.shared.open_archive()?);
         // This process cannot decrypt the files of earlier writers.
-        if !data_keys.is_empty() && !self.has_own_snapshot {
+        if !shared.data_keys.is_empty() && !self.upkeep.has_own_snapshot {
             self.take_snapshot()?;
         }
-        let archive = self.open_archive()?;
-        let result = source.rehearse(&|position| {
-            self.wait_until_archived(position)?;
-            let timeline = Timeline::list(&archive.bucket, &self.session.timeline)?;
-            let state = archive.fetch(
-                &timeline,
-                Target::Exact(position.index, position.revision),
-                &|_, _| (),
-            )?;
+        let result = shared.source.rehearse(&|position| {
+            self.upload_until(position)?;
+            let ((_, all, at), target) =
+                (self.list(&archive)?, Target::Exact(position.index, position.revision));
+            let state = archive.fetch(&all[at], target, &|_, _| ())?;
             state.notes.first().cloned().map_or(Ok(state), |note| Err(ArchiveError::Invalid(note)))
         });
+        let (session, url) = (self.session()?, &shared.settings.url);
         match &result {
-            Ok(()) => {
-                tracing::info!(archive = %settings.url, "a rehearsal has restored the live state")
-            }
-            Err(_) if self.current_session().is_none() => return Ok(()),
-            Err(error) => {
-                tracing::error!(archive = %settings.url, %error, "a rehearsal has failed")
-            }
+            Ok(()) => tracing::info!(archive = %url, "a rehearsal has restored the live state"),
+            Err(ArchiveError::Unavailable(_) | ArchiveError::Io(_)) => return result,
+            Err(error) => tracing::error!(archive = %url, %error, "a rehearsal has failed"),
         }
-        self.must_replace_snapshot =
-            !matches!(result, Ok(()) | Err(ArchiveError::Unavailable(_) | ArchiveError::Io(_)));
-        self.checked_all = None;
-        self.writer.update_head(&self.session, |head| {
-            (head.rehearsed_ms, head.rehearsal_failed) = (now_ms(), result.is_err());
+        self.upkeep.must_replace_snapshot = result.is_err();
+        let (time_ms, uptime_ms) =
+            (shared.buffer.clock().now_ms(), session.uptime_ms(shared.now()));
+        shared.update_head(&session.id, |head| {
+            (head.rehearsed_ms, head.rehearsed_uptime_ms) = (time_ms, uptime_ms);
+            head.rehearsal_failed = result.is_err();
         });
         Ok(())
     }
-}
-
-/// Returns the distance from now, so that a time from a wrong clock postpones nothing for long.
-fn age(time_ms: i64) -> Duration {
-    Duration::from_millis(now_ms().abs_diff(time_ms))
 }

@@ -1,61 +1,50 @@
 //! Tests damaged and encrypted files.
 
-use std::fs;
-use std::path::Path;
-use std::sync::atomic::Ordering;
-use std::time::Duration;
-
+use bytes::Bytes;
 use engram_archive::*;
 
 use crate::model::*;
 
 /// Returns damaged contents for a file. `None` removes it.
-fn list_damage(whole: &[u8], other: &[u8]) -> Vec<Option<Vec<u8>>> {
+fn list_damage(whole: &[u8], other: &[u8]) -> Vec<Option<Bytes>> {
     let flip = |at: usize| [&whole[..at], &[whole[at] ^ 4], &whole[at + 1..]].concat();
     let (middle, last) = (whole.len() - 30, whole.len() - 1);
     let cut = [0, 9, middle, last].map(|end| whole[..end].to_vec());
     // The header of an encrypted snapshot stays valid base64, and looks like one for another key.
     let other_key = [&whole[..100], if whole[100] == b'A' { b"B" } else { b"A" }, &whole[101..]];
     let others = [[whole, b"x"].concat(), other.to_vec(), other_key.concat()];
-    [0, middle, last]
-        .map(flip)
-        .into_iter()
-        .chain(cut)
-        .chain(others)
-        .map(Some)
-        .chain([None])
-        .collect()
-}
-
-fn replace(path: &Path, content: Option<Vec<u8>>) {
-    content.map_or_else(|| fs::remove_file(path), |bytes| fs::write(path, bytes)).expect("a file");
+    let all = [0, middle, last].map(flip).into_iter().chain(cut).chain(others);
+    all.map(|it| Some(it.into())).chain([None]).collect()
 }
 
 #[test]
 fn any_damaged_file_is_named_with_the_last_point_that_can_be_restored() {
     for keys in [PrivateKeys::default(), PrivateKeys::generate()] {
-        let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
-        let archiver =
-            model.start(ArchiveSettings { public_keys: keys.public(), ..settings(folder.path()) });
-        let values = ["first", "a", "b", "c"];
-        values[1..].iter().for_each(|value| _ = model.archive(&archiver, value.as_bytes()));
-        wait_until(|| archiver.stop());
-        let archive = open(folder.path(), keys);
-        let files = ["snapshots", "changes"].map(|kind| list_files(folder.path(), kind)).concat();
+        let (world, values) = (World::default(), ["first", "a", "b", "c"]);
+        let store = world.create_store();
+        let writer =
+            world.start(&store, ArchiveSettings { public_keys: keys.public(), ..settings() });
+        let last_ms = values[1..].iter().map(|it| world.archive(&store, &writer, it).time_ms).max();
+        world.step(&writer, MINUTE);
+        let (archive, contents) =
+            (Archive::in_memory(world.bucket.clone(), keys), world.bucket.files());
+        let files = ["/snapshots/", "/batches/"].map(|kind| world.list_files(kind)).concat();
         assert_eq!(files.len(), 4);
         for (at, path) in files.iter().enumerate() {
-            let (whole, name) =
-                (fs::read(path).unwrap(), path.strip_prefix(&folder).unwrap().to_str().unwrap());
-            for content in list_damage(&whole, &fs::read(&files[(at + 1) % 4]).unwrap()) {
-                replace(path, content);
+            for content in list_damage(&contents[path], &contents[&files[(at + 1) % 4]]) {
+                let is_named = |error: &str| match path.split_once("/batches/") {
+                    Some((folder, name)) if content.is_none() => {
+                        error.starts_with(&format!("{folder}/*/{}", &name[..31]))
+                    }
+                    _ => error.starts_with(path),
+                };
+                world.bucket.replace(path, content.clone());
                 let found = archive.inspect(&archive.timelines().unwrap()[0], true).unwrap();
-                for error in [restore(&archive, None, Target::Latest), found.damage[0].to_string()]
-                {
-                    assert!(error.starts_with(name), "{name}: {error}");
-                    assert!(
-                        at == 0 || error.contains(&format!("restored is revision {at},")),
-                        "{error}"
-                    );
+                let errors = [Target::Latest, Target::Time(last_ms.unwrap() + 1)];
+                let errors = errors.map(|target| restore(&archive, None, target));
+                for error in errors.into_iter().chain([found.damage[0].to_string()]) {
+                    assert!(is_named(&error), "{path}: {error}");
+                    assert!(at == 0 || error.contains(&format!("is revision {at},")), "{error}");
                 }
                 if at > 0 {
                     assert_eq!(
@@ -64,53 +53,70 @@ fn any_damaged_file_is_named_with_the_last_point_that_can_be_restored() {
                     );
                 }
             }
-            replace(path, Some(whole));
+            world.bucket.replace(path, Some(contents[path].clone()));
         }
         assert_eq!(restore(&archive, None, Target::Latest), "c");
     }
 }
 
 #[test]
+fn a_time_within_a_missing_file_is_rejected_but_the_named_point_and_later_snapshots_are_not() {
+    let world = World::default();
+    let store = world.create_store();
+    let writer = world.start(&store, settings());
+    let [a, b, _] = ["a", "b", "c"].map(|value| world.archive(&store, &writer, value));
+    world.step(&writer, 6 * HOUR);
+    let d = world.archive(&store, &writer, "d");
+    world.bucket.replace(&world.list_files("/batches/")[1], None);
+    assert_has(world.restore(Target::Time(b.time_ms)), "can be restored is revision 2,");
+    assert_eq!(world.restore(Target::Time(a.time_ms)), "a");
+    assert_eq!(world.restore(Target::Time(d.time_ms)), "d");
+}
+
+#[test]
 fn an_older_snapshot_stands_in_for_a_damaged_one() {
-    let (folder, model) = (tempfile::tempdir().unwrap(), OneKeyStore::new(SMALL_BUFFER));
-    let archiver = model
-        .start(ArchiveSettings { snapshot_interval: Duration::ZERO, ..settings(folder.path()) });
-    model.archive(&archiver, b"a");
-    wait_until(|| list_files(folder.path(), "snapshots").len() == 2);
-    wait_until(|| archiver.stop());
-    replace(&list_files(folder.path(), "snapshots")[1], Some(Vec::new()));
-    assert_eq!(restore(&open(folder.path(), PrivateKeys::default()), None, Target::Latest), "a");
+    let world = World::default();
+    let store = world.create_store();
+    world.archive_every((&store, &world.start(&store, settings())), DAY, 1);
+    world.bucket.replace(&world.list_files("/snapshots/")[1], Some(Bytes::new()));
+    let (value, state) = fetch(&world.open(), None, Target::Latest).unwrap();
+    assert_eq!(value, "filler");
+    assert_has(&state.notes[0], "an older snapshot was used");
+}
+
+#[test]
+fn a_restore_works_without_any_head() {
+    let world = World::default();
+    let store = world.create_store();
+    for value in ["a", "b", "c"] {
+        let writer = world.start(&store, settings());
+        world.archive(&store, &writer, value);
+        stop(writer);
+    }
+    world.list_files("/head").iter().for_each(|path| world.bucket.replace(path, None));
+    assert_eq!(world.restore(Target::Latest), "c");
+    assert_eq!(world.list_damage().len(), 3);
+    world.archive(&store, &world.start(&store, settings()), "d");
+    assert_eq!((world.restore(Target::Latest).as_str(), world.timelines().len()), ("d", 1));
 }
 
 #[test]
 fn the_keys_of_a_cluster_are_archived_only_under_a_public_key() {
-    for (key, is_local) in [
-        (PrivateKeys::default(), true),
-        (PrivateKeys::generate(), true),
-        (PrivateKeys::generate(), false),
-    ] {
-        let (folder, model, has_key) = (
-            tempfile::tempdir().unwrap(),
-            OneKeyStore::new(SMALL_BUFFER),
-            !key.public().is_empty(),
-        );
-        model.has_keys.store(true, Ordering::Relaxed);
-        let _archiver = model.start(ArchiveSettings {
-            public_keys: key.public(),
-            is_local,
-            ..settings(folder.path())
-        });
-        let (owner, stranger) = (
-            open(folder.path(), key.to_file().parse().unwrap_or_default()),
-            open(folder.path(), PrivateKeys::generate()),
-        );
+    let [none, one, other] =
+        [PrivateKeys::default(), PrivateKeys::generate(), PrivateKeys::generate()];
+    for (key, is_local) in [(none, true), (one.clone(), true), (one, false)] {
+        let (world, public_keys) = (World::default(), key.public());
+        let (store, has_key) = (world.create_store(), !public_keys.is_empty());
+        *store.keys.lock() = Some("old keys");
+        let writer = world.start(&store, ArchiveSettings { public_keys, is_local, ..settings() });
+        *store.keys.lock() = Some("keys");
+        world.archive(&store, &writer, "a");
+        let [owner, stranger] =
+            [key, other.clone()].map(|it| Archive::in_memory(world.bucket.clone(), it));
         let timeline = owner.timelines().unwrap().remove(0);
         assert_eq!(owner.cluster_keys(&timeline).unwrap(), has_key.then(|| b"keys".to_vec()));
         assert_eq!(stranger.cluster_keys(&timeline).is_err(), has_key);
-        assert!(restore(&stranger, None, Target::Latest).contains(if is_local {
-            "first"
-        } else {
-            "for another key"
-        }));
+        let found = restore(&stranger, None, Target::Latest);
+        assert!(if is_local { found == "a" } else { found.contains("for another key") }, "{found}");
     }
 }

@@ -1,7 +1,10 @@
-//! Tests an archive in a folder, with a model in place of a member.
+//! Tests the archive with a model of a store, a bucket in memory and a clock that the tests move.
 
 mod clocks;
+mod costs;
 mod damage;
+mod faults;
+mod format1;
 mod model;
 mod timelines;
 mod upkeep;

@@ -1,0 +1,219 @@
+//! Decides where a writer starts: it continues a folder whose end is in the member's own history,
+//! or else begins a timeline, and records the timelines before it.
+
+use std::time::Duration;
+
+use proto::archive::{Position, Predecessor, TimelineHead};
+
+use super::shared::{Session, Shared};
+use crate::error::{ArchiveError, Result};
+use crate::format::{FolderName, name_timeline};
+use crate::keys::is_encrypted;
+use crate::read::assemble::list_timelines;
+use crate::read::folder::Folder;
+use crate::read::timeline::Timeline;
+
+/// How many of the newest folders are tried before the whole archive is listed.
+const TRIED_FOLDERS_MAX: usize = 3;
+
+/// The circumstances in which a session begins.
+pub(super) struct Resumption<'a> {
+    pub(super) shared: &'a Shared,
+    /// The session of this process that has just lost its changes, if any.
+    pub(super) previous: Option<&'a Session>,
+    /// Whether the member only finishes its work, so that it may have no quorum anymore.
+    pub(super) is_finishing: bool,
+    pub(super) random: [u32; 2],
+}
+
+impl Resumption<'_> {
+    /// Returns a session whose folder has no file yet, or `None` if a finishing member has nothing
+    /// to continue.
+    pub(super) fn begin_session(&self) -> Result<Option<Session>> {
+        let (Shared { buffer, source, .. }, storage) = (self.shared, self.shared.storage()?);
+        let (names, cluster_id) = (Folder::list_names(storage)?, source.cluster_id()?);
+        let number = names.last().map_or(0, |it| it.number).saturating_add(1);
+        let open = |timeline: &str, head| {
+            let folder = FolderName::new(timeline, number, self.random[0]);
+            Ok(Some(Session { id: folder.clone(), folder, head, counted: self.shared.now() }))
+        };
+        // Order: a folder of this store that was read before is not ahead of the buffer after this.
+        let catch_up = || if self.is_finishing { Ok(()) } else { source.catch_up() };
+        for name in names.iter().rev().take(TRIED_FOLDERS_MAX).filter(|it| !it.is_format_1()) {
+            let folder = Folder::read(storage, name)?;
+            let is_usable =
+                |it: &&TimelineHead| it.cluster_id == cluster_id && it.snapshot.is_some();
+            let Some(head) = folder.head.as_ref().filter(is_usable) else { break };
+            catch_up()?;
+            if buffer.release(folder.end) {
+                self.check_encryption(|| Ok(head.snapshot_keys != 0))?;
+                return open(name.timeline(), continue_folder(&folder, head.clone()));
+            }
+        }
+        let all = list_timelines(storage, None)?;
+        catch_up()?;
+        let mut own = Vec::from_iter(all.iter());
+        own.retain(|it| [0, cluster_id].contains(&it.head.cluster_id));
+        own.sort_by_key(|it| it.end.index);
+        if let Some(own) = own.into_iter().rfind(|it| buffer.release(it.end)) {
+            self.check_encryption(|| self.is_encrypted(Some(own), &all))?;
+            let head = TimelineHead { cluster_id, ..continue_timeline(own, &all) };
+            return open(own.last_folder().name.timeline(), head);
+        }
+        if self.is_finishing {
+            return Ok(None);
+        }
+        let head = self.begin_timeline(&all, &names, cluster_id)?;
+        let timeline = name_timeline(buffer.clock().now_ms(), self.random[1]);
+        tracing::info!(archive = %self.shared.settings.url, timeline, "beginning a new timeline");
+        open(&timeline, head)
+    }
+
+    fn begin_timeline(
+        &self,
+        all: &[Timeline],
+        names: &[FolderName],
+        cluster_id: u64,
+    ) -> Result<TimelineHead> {
+        let buffer = &self.shared.buffer;
+        // A timeline that ends within the buffer, but with another digest, belongs to another
+        // store.
+        let (oldest, start) = (buffer.start(), buffer.end());
+        let earlier = || all.iter().filter(|it| it.leads_to(cluster_id, oldest));
+        let newest = earlier().filter(|it| !earlier().any(|later| it.precedes(later)));
+        let own = newest.max_by_key(|it| it.end.index);
+        self.check_encryption(|| self.is_encrypted(own, all))?;
+        let now_ms = buffer.clock().now_ms();
+        let counted_ms = own.map_or(0, |it| count_uptime(it.last_folder(), &it.head));
+        // A full volume stores no uptime, but must still see its files expire.
+        let is_last_writer = |it: &&Session| {
+            names.last().is_none_or(|last| *last == it.folder || last.number < it.folder.number)
+        };
+        let unsaved_ms =
+            self.previous.filter(is_last_writer).map(|it| it.uptime_ms(self.shared.now()));
+        let uptime_ms = counted_ms.max(unsaved_ms.unwrap_or(0));
+        buffer.release(start);
+        Ok(TimelineHead {
+            start: Some(start),
+            end: Some(start),
+            // This time shows a reader that the clock was behind.
+            began_ms: own.map_or(now_ms, |it| it.complete_until_ms().max(now_ms)),
+            first_revision: start.revision,
+            cluster_id,
+            origin_ms: own.map_or(now_ms, |it| it.head.origin_ms),
+            predecessors: match own {
+                Some(own) => list_predecessors(own, all, start, true),
+                None => all.iter().map(|it| record_other_store(it, uptime_ms)).collect(),
+            },
+            uptime_ms,
+            began_uptime_ms: uptime_ms,
+            rehearsed_uptime_ms: uptime_ms,
+            ..TimelineHead::default()
+        })
+    }
+
+    /// Keeps a member without a public key from following an encrypted timeline with plain files.
+    fn check_encryption(&self, is_encrypted: impl FnOnce() -> Result<bool>) -> Result<()> {
+        let settings = &self.shared.settings;
+        if !settings.is_local && settings.public_keys.is_empty() && is_encrypted()? {
+            let text =
+                "the archive is encrypted: give --backup-public-key, or another --backup-url";
+            return Err(ArchiveError::Invalid(text.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the newest snapshot of the store, or else of the archive, is encrypted.
+    fn is_encrypted(&self, own: Option<&Timeline>, all: &[Timeline]) -> Result<bool> {
+        let Some(timeline) = all.iter().chain(own).rfind(|it| it.start().is_some()) else {
+            return Ok(false);
+        };
+        let listed = timeline.snapshots.iter().rfind(|it| it.bytes > Some(0));
+        match listed.filter(|_| timeline.head.snapshot.is_none()) {
+            Some(file) => Ok(is_encrypted(&self.shared.storage()?.get_start(&file.path, 1)?)),
+            None => Ok(timeline.head.snapshot_keys != 0),
+        }
+    }
+}
+
+/// Returns the first head of a folder that continues another at its end.
+fn continue_folder(parent: &Folder, head: TimelineHead) -> TimelineHead {
+    let uptime_ms = count_uptime(parent, &head);
+    start_after(&parent.name, TimelineHead { end: Some(parent.end), uptime_ms, ..head })
+}
+
+/// Turns the last head of a folder into the first head of the next.
+pub(super) fn start_after(parent: &FolderName, head: TimelineHead) -> TimelineHead {
+    let (start, parent, began_uptime_ms) = (head.end, parent.path.clone(), head.uptime_ms);
+    TimelineHead { start, parent, began_uptime_ms, merged_index: 0, ..head }
+}
+
+/// Continues a timeline whose head can be lost, or have format 1.
+fn continue_timeline(own: &Timeline, all: &[Timeline]) -> TimelineHead {
+    let newest = own.snapshots.last();
+    let head = TimelineHead {
+        snapshot: newest.map(|it| it.position),
+        snapshot_path: newest.map(|it| it.path.clone()).unwrap_or_default(),
+        predecessors: list_predecessors(own, all, own.end, false),
+        ..own.head.clone()
+    };
+    continue_folder(own.last_folder(), head)
+}
+
+/// Returns the highest uptime that a folder shows. Its head can be older than its snapshots.
+fn count_uptime(folder: &Folder, head: &TimelineHead) -> u64 {
+    folder.snapshots.iter().filter_map(|it| it.uptime_ms).fold(head.uptime_ms, u64::max)
+}
+
+/// Returns the predecessors of a writer that follows `own` at `start`, with or without a gap.
+fn list_predecessors(
+    own: &Timeline,
+    all: &[Timeline],
+    start: Position,
+    has_gap: bool,
+) -> Vec<Predecessor> {
+    let uptime_ms = count_uptime(own.last_folder(), &own.head);
+    // A former leader can still upload entries from before the start.
+    let extend =
+        |seen: Predecessor| Predecessor { is_same_store: true, index_max: start.index, ..seen };
+    let mut records = Vec::new();
+    for other in all {
+        let seen = record_other_store(other, uptime_ms);
+        match own.find_predecessor(other) {
+            Some(known) if known.is_same_store => records.push(extend(known.clone())),
+            _ if other.name == own.name => {
+                records.extend(has_gap.then(|| extend(Predecessor { uptime_ms, ..seen })));
+            }
+            None if other.precedes(own) && other.leads_to(own.head.cluster_id, start) => {
+                records.push(extend(seen));
+            }
+            None if other.precedes(own) => records.push(seen),
+            _ => records.extend(own.list_records_of(other).cloned()),
+        }
+    }
+    records
+}
+
+fn record_other_store(other: &Timeline, seen_uptime_ms: u64) -> Predecessor {
+    Predecessor {
+        timeline: other.last_folder().name.timeline().to_owned(),
+        is_same_store: false,
+        index_max: other.end.index,
+        uptime_ms: other.head.uptime_ms,
+        seen_uptime_ms,
+    }
+}
+
+/// How long the former servers of an `engram cluster` may write after a restore. They look for the
+/// restored server every five seconds.
+pub(super) const HANDOVER: Duration = Duration::from_secs(15);
+
+/// Records the timelines of the same `engram cluster` again, after its former servers have stopped.
+pub(super) fn record_handover(head: &mut TimelineHead, all: &[Timeline], uptime_ms: u64) {
+    let related = all.iter().filter(|it| it.head.owner == head.owner);
+    for seen in related.map(|it| record_other_store(it, uptime_ms)) {
+        if let Some(known) = head.predecessors.iter_mut().find(|it| it.timeline == seen.timeline) {
+            *known = Predecessor { index_max: known.index_max.max(seen.index_max), ..seen };
+        }
+    }
+}
