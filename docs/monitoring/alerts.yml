@@ -82,6 +82,11 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.instance }} cannot keep its {{ $labels.archive }} archive current"}
+  - alert: EngramBackupDead
+    expr: engram_backup_gap_seconds{job=~"engram.*",archive="shared"} > 3600
+    for: 5m
+    labels: {severity: critical}
+    annotations: {summary: "The archive of {{ $labels.instance }} lacks more than an hour of writes"}
   - alert: EngramBackupDamaged
     expr: engram_backup_damaged_files{job=~"engram.*"} > 0
     for: 5m

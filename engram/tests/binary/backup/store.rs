@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use super::*;
 
 #[tokio::test]
-async fn a_restore_to_a_time_has_the_users_and_leases_of_that_time_and_a_new_timeline() {
+async fn a_restore_to_a_time_has_the_users_leases_and_limits_of_that_time_and_a_new_timeline() {
     let (shell, ports) = (Shell::new(), [(); 2].map(|()| free_ports()));
     let key = shell.ok("backup keygen key").await;
     shell.fails("backup keygen key", "exists").await;
@@ -19,6 +19,9 @@ async fn a_restore_to_a_time_has_the_users_and_leases_of_that_time_and_a_new_tim
     let put = format!("put a 1 --lease={lease}");
     for line in [
         &put,
+        "limit set prefix /kept/ --bytes 20",
+        "limit set prefix /removed/ --bytes 20",
+        "limit remove prefix /removed/",
         "user add root:pw",
         "user add ann:pw",
         "role add root",
@@ -28,7 +31,12 @@ async fn a_restore_to_a_time_has_the_users_and_leases_of_that_time_and_a_new_tim
         shell.ok(&format!("{ctl} {line}")).await;
     }
     let (then, root) = (now(), format!("{ctl} --user=root:pw"));
-    for line in [&format!("lease revoke {lease}"), "user delete ann", "put a 2"] {
+    for line in [
+        &format!("lease revoke {lease}"),
+        "user delete ann",
+        "limit remove prefix /kept/",
+        "put a 2",
+    ] {
         shell.ok(&format!("{root} {line}")).await;
     }
     member.stop(Signal::TERM).await;
@@ -45,6 +53,8 @@ async fn a_restore_to_a_time_has_the_users_and_leases_of_that_time_and_a_new_tim
     shell.fails(&format!("{root} get a --rev=4"), "compacted").await;
     assert_eq!(shell.ok(&format!("{root} get a")).await, "a\n1\n");
     assert_eq!(shell.ok(&format!("{root} user list")).await, "ann\nroot\n");
+    let limits = shell.ok(&format!("{root} limit list")).await;
+    assert!(limits.contains("/kept/") && !limits.contains("/removed/"), "{limits}");
     assert_lines(
         &shell.ok(&format!("{root} lease timetolive {lease} --keys")).await,
         &["TTL(600s)*[a]"],
@@ -71,6 +81,7 @@ async fn restarts_continue_the_timeline_and_rehearsals_and_etcd_find_the_live_ha
             "del a",
             "lease grant 600",
             &format!("role add r{round}"),
+            &format!("limit set prefix /p{round}/ --bytes 20"),
             &format!("compact {}", round + 3),
         ] {
             shell.ok(&format!("{ctl} {line}")).await;
@@ -146,6 +157,21 @@ async fn doctor_reports_a_folder_that_the_members_do_not_share() {
     let _members = join_all((0..2).map(|at| shell.member(&ports, at, &flags[at]))).await;
     let doctor = format!("ctl --endpoints=127.0.0.1:{} doctor", ports[0]);
     shell.until(&doctor, "cannot update the shared archive").await;
+}
+
+#[tokio::test]
+async fn doctor_names_an_archive_that_is_on_the_volume_of_the_data() {
+    let shell = Shell::new();
+    let flags = "--backup-url=archive --backup-upload-interval=1m";
+    let mut member = shell.member(&[free_ports()], 0, flags).await;
+    let doctor = format!("ctl --endpoints=127.0.0.1:{} doctor", member.port);
+    shell.until(&doctor, "/archive is on the same volume as the data of n0").await;
+    shell.until("backup list archive", "TIMELINE").await;
+    // The stop uploads this write long before its interval has passed.
+    member.put("pending", "").await;
+    member.stop(Signal::TERM).await;
+    assert_lines(&shell.ok("backup list archive").await, &[" 1 to 2 "]);
+    shell.fails("server --backup-upload-interval=2m", "at most 1m").await;
 }
 
 #[tokio::test]

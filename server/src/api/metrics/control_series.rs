@@ -4,7 +4,7 @@
 
 use std::sync::atomic::Ordering;
 
-use archive::ArchiveStatus;
+use archive::{ArchiveSettings, ArchiveStatus};
 use proto::admin::repair::State;
 
 use super::page::MetricsPage;
@@ -77,8 +77,7 @@ fn write_backups(member: &Member, page: &mut MetricsPage) {
     let mut gauge = |name, help, value: fn(&ArchiveStatus) -> f64| {
         let mut family = page.family(name, help, "gauge");
         for (settings, status) in &statuses {
-            let archive = if settings.is_local { "local" } else { "shared" };
-            family.sample("", &[("archive", archive)], value(status));
+            family.sample("", &[("archive", name_archive(settings))], value(status));
         }
     };
     let help = "The age of the oldest write that cannot be restored; 0 unless this member writes";
@@ -106,4 +105,18 @@ fn write_backups(member: &Member, page: &mut MetricsPage) {
     });
     let help = "1 if the last rehearsal did not restore the live state";
     gauge("engram_backup_rehearsal_failed", help, |it| it.head.rehearsal_failed.into());
+    let help = "1 if the archive is a folder on the volume of this member's data";
+    gauge("engram_backup_on_data_volume", help, |it| it.is_on_data_volume.into());
+    let help = "The longest wait of a change for its upload; the label url names the archive";
+    let mut family = page.family("engram_backup_upload_interval_seconds", help, "gauge");
+    for (settings, _) in &statuses {
+        // `doctor` splits the labels at commas.
+        let url = settings.url.to_string().replace(',', "%2C");
+        let labels = [("archive", name_archive(settings)), ("url", &*url)];
+        family.sample("", &labels, settings.upload_interval.as_secs_f64());
+    }
+}
+
+fn name_archive(settings: &ArchiveSettings) -> &'static str {
+    if settings.is_local { "local" } else { "shared" }
 }

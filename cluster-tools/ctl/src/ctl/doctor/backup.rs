@@ -5,6 +5,7 @@ use super::examination::Examination;
 use super::finding::Finding;
 
 const CHECK: &str = "backup";
+const UPLOAD_INTERVAL: &str = "engram_backup_upload_interval_seconds";
 const GAP_WARNING_S: f64 = 10.0;
 const GAP_BAD_S: f64 = 300.0;
 /// A local archive has a size limit by default, so only a period below this is reported.
@@ -24,6 +25,9 @@ pub(super) fn check(examination: &Examination) -> Option<Finding> {
         Finding::warning(CHECK, format!("the backup stops while {} leads", sample.name()))
             .with_next_step("give every member the same --backup-url")
     }));
+    parts.extend(archives.iter().filter_map(ArchiveSample::check_volume));
+    let shared = archives.iter().filter(|it| it.kind == "shared");
+    let place = shared.filter_map(ArchiveSample::find_url).next().map(|url| format!(", in {url}"));
     let summary = match is_shared {
         _ if archives.iter().any(ArchiveSample::is_starting) => {
             "an archive is starting, and is not current yet"
@@ -31,7 +35,8 @@ pub(super) fn check(examination: &Examination) -> Option<Finding> {
         true => "the archive is current",
         false => "the archives are current, but only on the members' own disks",
     };
-    (!parts.is_empty()).then(|| Finding::worst(CHECK, parts, summary.to_owned()))
+    (!parts.is_empty())
+        .then(|| Finding::worst(CHECK, parts, summary.to_owned() + &place.unwrap_or_default()))
 }
 
 /// The metrics of one archive of one member.
@@ -56,6 +61,19 @@ impl<'a> ArchiveSample<'a> {
         self.read(metric) > Some(0.0)
     }
 
+    /// Returns `None` for a member of release 0.3.0.
+    fn find_url(&self) -> Option<&'a str> {
+        let all = self.sample.metrics.as_ref()?.series(UPLOAD_INTERVAL);
+        all.iter().find(|it| it.label("archive") == Some(self.kind))?.label("url")
+    }
+
+    fn check_volume(&self) -> Option<Finding> {
+        let is_at_risk = self.kind == "shared" && self.is_set("engram_backup_on_data_volume");
+        let (url, name) = (self.find_url().filter(|_| is_at_risk)?, self.sample.name());
+        let text = format!("the archive {url} is on the same volume as the data of {name}");
+        Some(Finding::warning(CHECK, text).with_next_step("give --backup-url a bucket or a share"))
+    }
+
     /// Returns whether the writer knows of no snapshot, so that the gap is only a lower bound.
     fn is_starting(&self) -> bool {
         self.gap_s > 0.0 && self.read("engram_backup_snapshot_timestamp_seconds") == Some(0.0)
@@ -72,7 +90,7 @@ impl<'a> ArchiveSample<'a> {
             )
         } else if gap_s > GAP_BAD_S {
             Finding::bad(CHECK, gap)
-        } else if gap_s > GAP_WARNING_S {
+        } else if gap_s > GAP_WARNING_S + self.read(UPLOAD_INTERVAL).unwrap_or(0.0) {
             Finding::warning(CHECK, gap)
         } else if self.is_set("engram_backup_failing") {
             let follows =
