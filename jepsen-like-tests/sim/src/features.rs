@@ -83,6 +83,8 @@ pub enum Feature {
     WatchStreams,
     /// A client calls the Maintenance, Admin, health and reflection services.
     Inspections,
+    /// The members write a backup archive, whose bucket fails and whose clocks are wrong.
+    Archives,
     /// The cluster follows a second cluster, and switches roles with it.
     Moves,
     /// The cluster is the standby of a second cluster, which has its own clients.
@@ -96,7 +98,7 @@ impl Feature {
             Self::Moves => 80,
             Self::Standbys => 120,
             Self::Spares | Self::RateLimits => 200,
-            Self::Alarms | Self::FullDisks | Self::Churn => 250,
+            Self::Archives | Self::Alarms | Self::FullDisks | Self::Churn => 250,
             Self::StoppedClocks | Self::DamagedDisks | Self::Updates => 300,
             Self::Users | Self::Pauses => 350,
             Self::Growth | Self::Wipes | Self::Starvation => 400,

@@ -29,6 +29,8 @@
 //! time.
 
 mod administrator;
+mod archive_feeds;
+mod archives;
 mod canary;
 mod churn;
 mod clients;

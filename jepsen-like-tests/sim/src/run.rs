@@ -22,8 +22,8 @@ use crate::trace::Trace;
 use crate::watchers::Watchers;
 use crate::world::SimWorld;
 use crate::{
-    administrator, churn, clock, moves, operator, panics, partitions, repair, space_alarms, stalls,
-    standby, trial, verdict,
+    administrator, archives, churn, clock, moves, operator, panics, partitions, repair,
+    space_alarms, stalls, standby, trial, verdict,
 };
 
 /// The settings of a simulation run.
@@ -164,6 +164,7 @@ async fn simulate(world: &Arc<SimWorld>, plan: &SimPlan) -> Arc<SimLoad> {
 async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoad>) {
     cluster.start(&cluster.members()).await;
     moves::prepare(cluster, plan).await;
+    let archives = archives::start(cluster);
     administrator::create_users(cluster).await;
     repair::wait_until_prepared(cluster).await;
     let changes = operator::start(cluster, plan).await;
@@ -208,6 +209,7 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     operator::finish(changes).await;
     moves::finish(cluster, plan).await;
     verdict::settle(cluster, &watchers).await;
+    archives::finish(archives).await;
     operator::close_former_urls(cluster).await;
     trial::check_leader_is_stable(cluster, plan.trial).await;
     partitions::check_majority_serves(cluster, plan.partition).await;

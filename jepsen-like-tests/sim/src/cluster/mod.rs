@@ -30,6 +30,7 @@ use store::engine::Space;
 use store::{MemberId, Reader};
 
 pub(crate) use self::source::SimSource;
+use crate::archive_feeds::ArchiveFeeds;
 use crate::canary::Canary;
 use crate::clock::{self, ClockFaults};
 use crate::disk::SimLogFiles;
@@ -170,6 +171,7 @@ pub(crate) struct SimCluster {
     pub(crate) source: Option<Arc<SimSource>>,
     pub(crate) book: Mutex<MemberBook>,
     pub(crate) roster: Mutex<roster::Roster>,
+    pub(crate) archive_feeds: ArchiveFeeds,
     slots: Vec<MemberSlot>,
     plan: SimPlan,
     seeds: Mutex<Dice>,
@@ -215,6 +217,7 @@ impl SimCluster {
             source: plan.moves.then(|| SimSource::new(world, plan)),
             book: Mutex::new(book),
             roster: Mutex::default(),
+            archive_feeds: ArchiveFeeds::new(),
             slots: (0..size).map(slot).collect(),
             plan: plan.clone(),
             seeds: Mutex::new(world.dice("seeds of members")),
@@ -461,6 +464,7 @@ impl SimCluster {
         };
         let mut clock_dice = self.world.dice(&format!("clock of {}", observer.process));
         let wrapper = Arc::clone(observer);
+        let record = self.archive_feeds.attach(&self.world, observer.process);
         let cluster = Arc::downgrade(self);
         let is_damaged = move || cluster.upgrade().is_some_and(|it| it.is_sender_damaged(member));
         let faults = EngineFaults { flushes, loss, is_damaged: Box::new(is_damaged) };
@@ -477,7 +481,7 @@ impl SimCluster {
             clock: clock::of_process(origin, clock_faults, &mut clock_dice),
             seed: self.seeds.lock().seed(),
             tuning: limits::draw(&self.world, &self.plan, observer.process),
-            publisher_wrapper: Some(Box::new(move |inner| wrapper.wrap_publisher(inner))),
+            publisher_wrapper: Some(Box::new(move |inner| record(wrapper.wrap_publisher(inner)))),
         }
     }
 
