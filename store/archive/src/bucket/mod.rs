@@ -123,8 +123,10 @@ impl Bucket {
     /// Keeps a write to a folder from filling the volume, and hides the file from other users.
     fn prepare_write(&self, path: &str, bytes: usize) -> Result<()> {
         let Some(root) = self.url.folder() else { return Ok(()) };
-        create_private_folder(&root.join(path.split('/').next().unwrap_or_default()))?;
-        check_free_space(root, bytes as u64)
+        // Order: a full volume gets no empty folders, which nothing would prune.
+        create_private_folder(root)?;
+        check_free_space(root, bytes as u64)?;
+        create_private_folder(&root.join(path.split('/').next().unwrap_or_default()))
     }
 
     /// Waits for a request. `read` is the path of the file that it reads, or empty.

@@ -219,7 +219,8 @@ impl Uploader {
         let keys = shared.source.cluster_keys()?;
         let OpenFolder { keys: saved_keys, files, has_failed_merge, .. } = &self.folder;
         let has_other_keys = saved_keys.is_some() && *saved_keys != keys;
-        let has_lost_keys = std::mem::take(&mut shared.state.lock().has_lost_keys);
+        let has_lost_keys = std::mem::take(&mut shared.state.lock().has_lost_keys)
+            && self.folder.saved_head.is_some();
         if has_other_keys || has_lost_keys || *has_failed_merge || *files >= FOLDER_FILES {
             self.open_next_folder();
         }
