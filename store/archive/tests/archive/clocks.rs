@@ -103,8 +103,9 @@ fn a_wrong_clock_neither_hastens_nor_delays_pruning_even_after_restarts() {
             let writer = world.start(&store, settings());
             points.extend(world.archive_every((&store, &writer), DAY, 1));
             stop(writer);
+            let oldest = Target::Revision(points[day.saturating_sub(7)].revision);
+            assert_eq!(world.restore(oldest), "filler", "{errors_ms:?} on day {day}");
         }
-        assert_eq!(world.restore(Target::Revision(points[4].revision)), "filler", "{errors_ms:?}");
         assert_has(world.restore(Target::Revision(points[3].revision)), "before the first point");
     }
 }
