@@ -2,8 +2,8 @@
 //!
 //! Invariants checked: an affected member with `--auto-repair` is repaired exactly once, and no
 //! other member is. A wiped member stops once the cluster reaches it. A member that dies during its
-//! repair blocks no other repair, and no spare stays idle while a voter is missing. The usual checks
-//! show that no write is lost.
+//! repair blocks no other repair, and no spare stays idle while a voter is missing. The usual
+//! checks show that no write is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
