@@ -319,5 +319,9 @@ async fn a_large_store_is_restored_from_rclone_with_a_self_signed_certificate() 
     let _s3 = Server::once_logged(child.expect("it starts"), port, "Starting s3 server").await;
     let url = format!("s3://backups/a/b?endpoint=https://127.0.0.1:{port}");
     shell.fails(&format!("backup list {url}"), "certificate").await;
-    check_large_restore(&shell, &url, &[("SSL_CERT_FILE", "s3.crt")]).await;
+    // A bundle for other servers does not hide the system's CAs.
+    let other = rcgen::generate_simple_self_signed(["other".to_owned()]).unwrap().cert.pem();
+    std::fs::write(shell.path("other.crt"), other).unwrap();
+    let variables = [("SSL_CERT_FILE", "s3.crt"), ("AWS_CA_BUNDLE", "other.crt")];
+    check_large_restore(&shell, &url, &variables).await;
 }

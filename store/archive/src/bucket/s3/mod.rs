@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use credentials::{ServerTrust, TrustedCertificates};
+use credentials::{ServerTrust, TrustedCertificates, pem};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting, Checksum};
 use object_store::prefix::PrefixStore;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
@@ -168,8 +168,13 @@ fn is_graphic(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
+/// Returns the CAs of a file and of the system. Compat: 0.3.0 trusted those of the system even if
+/// `AWS_CA_BUNDLE` was set.
 fn read_cas(path: &Path) -> Result<TrustedCertificates, Box<dyn Error>> {
-    let certificates = credentials::pem::certificates(&std::fs::read(path)?)?;
-    let cas = TrustedCertificates::from_file(path, &certificates);
-    if cas.is_empty() { Err("it holds no valid certificate".into()) } else { Ok(cas) }
+    let mut all = pem::certificates(&std::fs::read(path)?)?;
+    if TrustedCertificates::from_file(path, &all).is_empty() {
+        return Err("it holds no valid certificate".into());
+    }
+    all.extend(pem::certificates(TrustedCertificates::from_system().to_pem().as_bytes())?);
+    Ok(TrustedCertificates::new(&all))
 }
