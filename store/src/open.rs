@@ -1,9 +1,9 @@
 //! Builds a root from an engine's rows. One ordered scan rebuilds the key index and the lease
 //! attachments.
 //!
-//! Invariants checked here: only an empty engine lacks the state row, only a seed's rows are above the
-//! stored revision, row names agree with their values, and every lease that a live key refers to
-//! exists. A store that violates any of these is corrupt and fails to open.
+//! Invariants checked here: only an empty engine lacks the state row, only a seed's rows are above
+//! the stored revision, row names agree with their values, and every lease that a live key refers
+//! to exists. A store that violates any of these is corrupt and fails to open.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

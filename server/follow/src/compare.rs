@@ -24,8 +24,8 @@ const ATTEMPTS_MAX: usize = 20;
 const MISMATCHES_MAX: usize = 3;
 
 impl Follower {
-    /// Checks that both clusters have the same last put up to a revision, or else the same number of
-    /// keys. A deletion alone proves little, because any store without the key agrees with it.
+    /// Checks that both clusters have the same last put up to a revision, or else the same number
+    /// of keys. A deletion alone proves little, because any store without the key agrees with it.
     ///
     /// *Errors*: `Compacted` if either cluster no longer has the revision.
     pub(crate) async fn compare_history(&self, link: &StoreLink, revision: i64) -> Result {
@@ -80,7 +80,7 @@ impl Follower {
         }
         let (mut gone, mut kept) =
             (self.reader.compacted_revision().0.max(1), source_revision.min(self.revision()));
-        // A copy that the compaction has overtaken keeps its history until a seed has checked the source.
+        // An overtaken copy keeps its history until a seed has checked the source.
         if gone >= kept || has(gone).await? || !has(kept).await? {
             return Ok(());
         }

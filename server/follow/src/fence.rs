@@ -19,16 +19,10 @@ use crate::error::{FollowError, Result, reject};
 use crate::follower::{Follower, is_same_period};
 use crate::lag::FENCED;
 use crate::link::StoreLink;
+use crate::observed::SourceAlarms;
 
 const FOLLOW_METHOD: &str = "/engram.admin.Admin/Follow";
 const SEQUENCE_BITS: u64 = (1 << 24) - 1;
-
-/// The alarms of the source, apart from this cluster's fences.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct SourceAlarms {
-    pub(crate) is_fenced: bool,
-    pub(crate) is_full: bool,
-}
 
 impl StoreLink {
     pub(crate) async fn alarms(&self) -> Result<Vec<AlarmMember>> {

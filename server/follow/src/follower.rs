@@ -16,10 +16,9 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::backlog::Backlog;
+use crate::dialer::SourceDialer;
 use crate::error::{FollowError, Result, reject};
-use crate::fence::SourceAlarms;
-use crate::lag::LagMeter;
-use crate::source::{SourceConnection, SourceDialer};
+use crate::observed::{LagMeter, SourceAlarms, SourceConnection};
 
 /// The member in which a [`Follower`] runs.
 #[tonic::async_trait]

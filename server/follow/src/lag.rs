@@ -2,14 +2,13 @@
 //!
 //! Invariant: the source has no effect on the health of a cluster that accepts writes.
 
-use std::collections::VecDeque;
-
 use proto::admin::FollowState;
 use proto::admin::follow_state::Phase;
 use tokio::time::{Instant, timeout};
 
 use crate::error::{Result, reject};
 use crate::follower::{Follower, check_no_alarm};
+use crate::observed::{FollowLag, LagMeter};
 
 /// The election timeouts after which a copy that may lack writes is no longer current.
 const CURRENT_TIMEOUTS: u32 = 5;
@@ -19,25 +18,6 @@ const CANDIDATE_TIMEOUTS: u32 = 2;
 /// later, so that the leader stays if no member reaches the source.
 const LEADER_TIMEOUTS: u32 = 4;
 const SAMPLES_MAX: usize = 4096;
-
-/// The distance between the two clusters, as one member has last seen it.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct FollowLag {
-    /// The number of revisions that the copy lacks.
-    pub revisions: u64,
-    /// The latest time for which the copy is known to be complete, or else the member's start.
-    pub complete_at: Option<Instant>,
-}
-
-/// The measurements of one member.
-#[derive(Default)]
-pub(crate) struct LagMeter {
-    lag: FollowLag,
-    /// The time at which the source last responded to this member.
-    reached_at: Option<Instant>,
-    /// The revisions of the primary that the copy lacks, with the times at which they were current.
-    samples: VecDeque<(i64, Instant)>,
-}
 
 impl Follower {
     /// Returns the distance between the two clusters.

@@ -7,8 +7,8 @@
 //! | the leader, in `tasks` | `seed` and `feed` copy the source, and `replay` writes back to it |
 //! | the member that an operator calls | `switch` and `promote` |
 //!
-//! `source` verifies each connection. `leases`, `users` and `compare` handle the state that no watch
-//! event shows, and `fence` keeps other writers out of the source.
+//! `source` verifies each connection. `leases`, `users` and `compare` handle the state that no
+//! watch event shows, and `fence` keeps other writers out of the source.
 //!
 //! Invariant: every command names the sequence number of the [`proto::admin::FollowState`] for
 //! which it was made, so a delayed task has no effect on this cluster.
@@ -18,6 +18,7 @@
 mod approach;
 mod backlog;
 mod compare;
+mod dialer;
 mod error;
 mod feed;
 mod fence;
@@ -26,6 +27,7 @@ mod front;
 mod lag;
 mod leases;
 mod link;
+mod observed;
 mod other_clients;
 mod promote;
 mod replay;
@@ -38,12 +40,12 @@ mod tasks;
 mod users;
 
 pub use backlog::Backlog;
+pub use dialer::SourceDialer;
 pub use error::{ConnectionClosed, FollowError, Result};
 pub use follower::{Follower, FollowerSettings, LocalMember};
 pub use front::{ForwardOutcome, WriteKind};
-pub use lag::FollowLag;
 pub use leases::LeaseRenewer;
 pub use link::StoreLink;
+pub use observed::FollowLag;
 pub use snapshot::SourceSnapshot;
-pub use source::SourceDialer;
 pub use users::UserListing;

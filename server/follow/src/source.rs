@@ -4,45 +4,22 @@
 //! and whose history agreed with this cluster's when the connection was made.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use proto::admin::FollowSource;
 use proto::admin::follow_state::Phase;
 use proto::etcdserverpb::{MemberListResponse, ResponseHeader};
 use proto::status::EtcdError;
-use tokio::sync::Mutex;
 use tonic::Status;
 
+use crate::dialer::SourceDialer;
 use crate::error::{FollowError, Result, reject, tolerate};
 use crate::follower::Follower;
 use crate::link::StoreLink;
-use crate::snapshot::SourceSnapshot;
+use crate::observed::{SourceConnection, VerifiedLink};
 
 /// The election timeouts within which the source must respond to a small call.
 pub(crate) const CALL_TIMEOUTS: u32 = 2;
-
-/// The access to other clusters.
-#[tonic::async_trait]
-pub trait SourceDialer: Send + Sync {
-    /// Opens a connection to an endpoint and closes it, without TLS, a login or a call.
-    async fn connect(&self, endpoint: &str) -> io::Result<()>;
-    /// Connects to an endpoint, and logs in. The link must never connect again.
-    async fn dial(&self, source: &FollowSource, endpoint: &str) -> Result<StoreLink>;
-    /// Downloads a snapshot.
-    async fn snapshot(&self, link: &StoreLink) -> Result<SourceSnapshot>;
-    /// Returns the sums of metrics at an endpoint. Each is given by its name and by a label, and is
-    /// grouped by the values of that label.
-    async fn metrics(
-        &self,
-        source: &FollowSource,
-        endpoint: &str,
-        wanted: [(&str, &str); 3],
-    ) -> Result<[BTreeMap<String, f64>; 3]>;
-    /// Returns whether an endpoint serves keys through etcd's v2 API.
-    async fn has_v2_keys(&self, source: &FollowSource, endpoint: &str) -> Result<bool>;
-}
 
 /// A member of another cluster that has served a linearizable read.
 pub(crate) struct SourceMember {
@@ -50,25 +27,6 @@ pub(crate) struct SourceMember {
     pub(crate) link: StoreLink,
     /// The header of that read.
     pub(crate) header: ResponseHeader,
-}
-
-/// A link, and the facts that were verified when it was made.
-struct VerifiedLink {
-    link: StoreLink,
-    cluster_id: u64,
-    /// Whether the histories were not compared, because they were known to differ.
-    had_alarm: bool,
-}
-
-/// A member's connection to the source.
-#[derive(Default)]
-pub(crate) struct SourceConnection {
-    pub(crate) dialer: OnceLock<Box<dyn SourceDialer>>,
-    link: Mutex<Option<VerifiedLink>>,
-    next_endpoint: AtomicUsize,
-    reads_started: AtomicU64,
-    /// The number and the result of the last linearizable read.
-    last_read: Mutex<(u64, ResponseHeader)>,
 }
 
 impl Follower {

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::{FollowError, Result, reject};
 use crate::follower::{Follower, is_same_period};
-use crate::lag::LagMeter;
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
+use crate::observed::LagMeter;
 use crate::replay::FENCE_TIMEOUTS;
 use crate::switch::SWITCH_TIMEOUTS;
 

@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch as channel};
 use super::auth::{Auth, Caller};
 use super::disk_space::Volumes;
 use super::error::ServeError;
+use super::following::new_follower;
 use super::health::StorageHealth;
 use super::large_reads::ListQueues;
 use super::lease::{LeaderCallHandler, run_expiry};
@@ -91,13 +92,7 @@ impl Member {
             .set_pending_limits(config.limits.pending_writes, config.limits.pending_write_bytes);
         let (cluster_id, member_id) = consensus.ids();
         let member = Arc::new_cyclic(|member| Member {
-            follower: super::following::new_follower(
-                member,
-                &config,
-                cluster_id.0,
-                &reader,
-                &publishing.backlog,
-            ),
+            follower: new_follower(member, &config, cluster_id.0, &reader, &publishing.backlog),
             ids: Ids { cluster_id: cluster_id.0, member_id: member_id.0 },
             metrics: ServerMetrics::new(reader.applied_index()),
             peers,

@@ -8,9 +8,9 @@ use store::MemberId;
 use store::limits::IDENTITY_VERSION;
 
 use super::SimCluster;
+use crate::features::Feature;
 use crate::member_book::MemberFact;
 use crate::rare::RareState;
-use crate::repair::destroys_data;
 
 /// The voters, and the changes to them that restrict further faults.
 #[derive(Default)]
@@ -93,7 +93,7 @@ impl SimCluster {
             voters.retain(|it| !it.is_learner && !it.is_pending);
             let joiners = voters.iter().filter_map(|it| Some((it.id, self.with_id(it.id)?)));
             for (id, joiner) in joiners.filter(|(_, slot)| *slot >= self.plan.members) {
-                if known.iter().all(|it| it.member_id != id.0) && destroys_data(self) {
+                if known.iter().all(|it| it.member_id != id.0) && self.world.has(Feature::Wipes) {
                     let name = process.observer.process;
                     self.world.report(format_args!("{name} would let a wiped m{joiner} vote"));
                 }

@@ -62,10 +62,11 @@ impl Standby {
 
     /// Runs `steps` beside the background tasks.
     pub(crate) async fn run_with<T>(&self, steps: impl Future<Output = T>) -> T {
+        let steps = tokio::time::timeout(Duration::from_secs(300), steps);
         tokio::select! {
             biased;
             () = self.follower.run() => panic!("the move has ended"),
-            result = tokio::time::timeout(Duration::from_secs(300), steps) => result.expect("in time"),
+            result = steps => result.expect("in time"),
         }
     }
 
