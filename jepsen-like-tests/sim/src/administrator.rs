@@ -160,11 +160,15 @@ impl OperatorClient {
     async fn write_as_stranger(&mut self) {
         let value = format!("stranger-{}", self.cluster.world.moment());
         let put = requests::put(STRANGERS_KEY, &value, 0);
+        let sent_at = self.cluster.world.ledger.lock().newest_index();
         let response = self.call("put of a stranger", |process| {
             let mut client = process.kv_of_stranger();
             async move { client.put(put).await }
         });
-        drop(response.await);
+        let succeeded = matches!(response.await, Some(Ok(_)));
+        if succeeded && self.cluster.world.ledger.lock().has_auth_since(sent_at) {
+            self.cluster.world.report(format_args!("a stranger wrote while authentication was on"));
+        }
     }
 
     /// Creates a user without a password, with a role of the same name that may access every key.

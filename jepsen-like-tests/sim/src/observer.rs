@@ -333,8 +333,8 @@ impl Publisher for ObservingPublisher {
         let forbidden_before = observer.seen.lock().forbidden;
         observer.check_state();
         let forbidden = observer.seen.lock().forbidden.intersect(forbidden_before);
-        // The source has decided about a copied revision.
-        if !observer.copies_source() {
+        // The source has decided about a copied revision, and cannot tell whose write it gets.
+        if !(observer.copies_source() || observer.world.is_source) {
             observer.world.check(observer.process, forbidden.check(&batch.events));
         }
         observer.compare(batch);

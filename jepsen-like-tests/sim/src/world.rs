@@ -36,6 +36,8 @@ pub(crate) struct SimWorld {
     pub(crate) trace: Trace,
     pub(crate) findings: Findings,
     pub(crate) ledger: Mutex<Ledger>,
+    /// Whether another cluster follows this one.
+    pub(crate) is_source: bool,
     /// The world of the source, some of whose revisions a seed skips.
     pub(crate) source: Mutex<Option<Arc<SimWorld>>>,
     pub(crate) leases: Mutex<LeaseBook>,
@@ -59,6 +61,7 @@ impl SimWorld {
             trace,
             findings: Findings::default(),
             ledger: Mutex::default(),
+            is_source: false,
             source: Mutex::default(),
             leases: Mutex::default(),
             features: BTreeSet::new(),

@@ -14,6 +14,7 @@ use proto::etcdserverpb as pb;
 use proto::spliced;
 use proto::status::{Code, EtcdError};
 use raft_proto::log::command::Request;
+use store::auth::{AuthCaller, Call};
 use store::{LeaseId, Response, Revision};
 use tokio::time::{sleep, timeout};
 
@@ -128,7 +129,11 @@ impl Follower {
     }
 
     /// Sends a client's write to the source, if the source must apply it.
-    pub async fn forward(&self, request: &Request) -> Result<ForwardOutcome> {
+    pub async fn forward(
+        &self,
+        request: &Request,
+        caller: AuthCaller<'_>,
+    ) -> Result<ForwardOutcome> {
         let is_data = WriteKind::of(request) == WriteKind::Data;
         // The state machine rejects the write if this member's phase is outdated.
         if is_data && self.phase().is_writable() {
@@ -136,7 +141,7 @@ impl Follower {
         }
         let attempts = self.retry(|| async {
             loop {
-                if let Some(result) = self.forward_once(request, is_data).await? {
+                if let Some(result) = self.forward_once(request, caller).await? {
                     return Ok(result);
                 }
                 sleep(RETRY_DELAY).await;
@@ -158,8 +163,9 @@ impl Follower {
     async fn forward_once(
         &self,
         request: &Request,
-        is_data: bool,
+        caller: AuthCaller<'_>,
     ) -> Result<Option<Result<ForwardOutcome>>> {
+        let is_data = WriteKind::of(request) == WriteKind::Data;
         let state = self.settled_state().await?;
         self.check_forwards(&state)?;
         let is_compaction = matches!(request, Request::Compaction(_));
@@ -170,6 +176,11 @@ impl Follower {
                 || !state.alarm.is_empty())
         {
             return Ok(Some(Ok(ForwardOutcome::NotSent)));
+        }
+        // The source runs the write as root, so this check stands in for the state machine's. The
+        // member may have lacked a change of users before the read index.
+        if !(is_compaction || matches!(request, Request::LeaseGrant(_))) {
+            self.reader.permit(caller, &Call::from_command(request))?;
         }
         match request {
             Request::AuthEnable(_) if self.source().is_ok_and(|it| !it.has_credentials()) => {

@@ -230,7 +230,12 @@ async fn send(
     condition: Option<Compare>,
 ) -> Result<Option<i64>> {
     let has_predecessor = condition.is_some();
-    match link.write_revision_if(&changes, condition).await.map_err(|it| explain(it, expected))? {
+    let written = match link.write_revision_if(&changes, condition).await {
+        // The window is larger than the source's limit on pending writes.
+        Err(error) if has_predecessor && error.is(EtcdError::TooManyRequests) => return Ok(None),
+        written => written.map_err(|error| explain(error, expected))?,
+    };
+    match written {
         (true, revision) if revision == expected => Ok(Some(revision)),
         (false, _) if has_predecessor => Ok(None),
         // An earlier leader may have written it. The next attempt checks that.

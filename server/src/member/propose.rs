@@ -11,7 +11,7 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
 use proto::status::{Code, EtcdError};
 use raft_proto::log::{Command, CommandHeader, command};
-use store::auth::Call;
+use store::auth::{AuthCaller, Call};
 use store::limits::SUCCESSION_VERSION;
 use store::{Response, Revision};
 
@@ -110,8 +110,10 @@ impl Member {
         let changes_users = WriteKind::of(&request) == WriteKind::Shared
             && !matches!(request, command::Request::Compaction(_));
         let _turn = if changes_users { Some(self.user_changes.lock().await) } else { None };
+        let user =
+            AuthCaller { username: &identity.username, auth_revision: identity.auth_revision };
         loop {
-            let accepted = match self.follower.forward(&request).await? {
+            let accepted = match self.follower.forward(&request, user).await? {
                 ForwardOutcome::Done(response, revision) => {
                     return Ok(CommandReply { response, revision });
                 }

@@ -134,7 +134,8 @@ impl Inspector {
 
         let index = self.reader().applied_index();
         let reply = self.query::<pb::LeaseLeasesResponse>("Lease/LeaseLeases").await;
-        if self.reader().applied_index() == index {
+        // A copy returns the list of its source.
+        if self.reader().applied_index() == index && self.reader().follow_phase().is_writable() {
             self.rpc.check(&reply, |response| {
                 let listed = response.leases.iter().map(|lease| lease.id).collect();
                 expect_equal(listed, lease_book::ids(&self.reader().leases()))
@@ -168,8 +169,8 @@ impl Inspector {
         }
     }
 
-    /// Checks that a member serves unless its disk has a fault. A health response is encoded like
-    /// the number that is its only field.
+    /// Checks that a member serves unless its disk has a fault, or it has a source. A health
+    /// response is encoded like the number that is its only field.
     async fn check_health(&mut self) {
         let check = self.query::<i32>("Health/Check").await;
         let list = self
@@ -179,6 +180,7 @@ impl Inspector {
         let mut watch = self.rpc.open("Health/Watch", once(&())).await;
         let first = self.rpc.receive(&mut watch, Duration::from_secs(1)).await;
         let may_fail = self.rpc.world().delays_tasks()
+            || self.rpc.cluster.source.is_some()
             || DISK_FAULTS.iter().any(|feature| self.rpc.world().has(*feature));
         for reply in [check, list].into_iter().chain(first.map(|first| watch.map(|_| first))) {
             self.rpc.check(&reply, |&status| {
@@ -247,10 +249,19 @@ impl Inspector {
             let bytes = sizes.prefixes.iter().map(|size| size.live_bytes).sum();
             ranges::check_bytes(&self.rpc.world().ledger.lock(), reply.local_floor, bytes)
         });
+        let first = self.reader().follow_state().sequence;
         let reply = self.query::<admin::FollowResponse>("Admin/Follow").await;
         self.rpc.check(&reply, |status| {
             check_revision(&self.rpc.world().ledger.lock(), reply.local_floor, status.revision)?;
-            expect_equal(status.state.as_ref(), Some(&admin::FollowState::default()))
+            let (state, now) =
+                (status.state.clone().unwrap_or_default(), self.reader().follow_state());
+            ensure!((first..=now.sequence).contains(&state.sequence), "{state:?} is not current");
+            ensure!(state.sequence < now.sequence || state.epoch == now.epoch, "{state:?} differs");
+            ensure!(
+                self.rpc.cluster.source.is_some() || state == Default::default(),
+                "got {state:?}"
+            );
+            Ok(())
         });
         let before = self.reader().repair();
         let reply = self.rpc.call("Admin/RepairReset", &(), Retry::Never).await;
@@ -279,6 +290,9 @@ impl Inspector {
         let stored = ledger.versions(&kv.key);
         if reply.is_rejected_with(EtcdError::HistoryDiffers.message()) {
             self.rpc.check_rejection(&reply, stored.is_empty() && ledger.newest() >= next);
+        } else if reply.is_rejected_with(EtcdError::NotPrimary.message()) {
+            self.rpc
+                .check_rejection(&reply, stored.is_empty() && self.rpc.cluster.source.is_some());
         } else if !lacks_a_report(&reply) {
             self.rpc.check(&reply, |()| expect_equal(stored, std::slice::from_ref(&kv)));
         }

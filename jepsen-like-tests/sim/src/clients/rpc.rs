@@ -292,6 +292,12 @@ impl RpcClient {
             None if has(Feature::Moves) && status.code() == Code::Unavailable => {
                 CallFailure::Unknown
             }
+            None if has(Feature::Moves)
+                && status.code() == Code::Unknown
+                && status.message().contains("source") =>
+            {
+                CallFailure::Unknown
+            }
             None if has(Feature::Moves) && status.code() == Code::FailedPrecondition => {
                 CallFailure::NotAccepted(E::NotPrimary)
             }

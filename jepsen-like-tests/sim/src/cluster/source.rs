@@ -58,6 +58,7 @@ impl SimSource {
     pub(super) fn new(world: &SimWorld, plan: &SimPlan) -> Arc<Self> {
         let mut own = SimWorld::new(!world.seed, None, world.trace.clone());
         own.features = world.features.clone();
+        own.is_source = true;
         own.findings = world.findings.clone();
         // The source has a fixed membership, and no operator of its own.
         own.features.retain(|it| *it != Feature::Repairs);

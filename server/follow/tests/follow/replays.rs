@@ -8,6 +8,7 @@ use proto::admin::follow_request::Action;
 use proto::admin::follow_state::Phase;
 use proto::etcdserverpb::{AuthUserDeleteRequest, CompactionRequest, PutRequest};
 use raft_proto::log::command::Request;
+use store::auth::AuthCaller;
 use tokio::time::{Instant, timeout};
 
 use crate::source::{Condition, MemoryStore, MockSource, pass};
@@ -87,7 +88,9 @@ async fn switch_back_slows_writers_that_are_faster_than_the_replay() {
     // Together these write 2,000 times a second, until the state machine rejects them.
     let write = || async {
         while primary.state().phase() == Phase::Primary {
-            if let Ok(ForwardOutcome::NotSent) = primary.follower.forward(&put).await {
+            if let Ok(ForwardOutcome::NotSent) =
+                primary.follower.forward(&put, AuthCaller::default()).await
+            {
                 drop(primary.store.apply(put.clone()));
             }
             pass(Duration::from_millis(2)).await;
@@ -110,7 +113,7 @@ async fn primary_compacts_without_its_source_and_gives_up_the_way_back_only_if_i
             (0..megabytes).for_each(|_| primary.store.put("precious", 1 << 20));
             let (began, revision) = (Instant::now(), primary.store.reader().revision().0);
             let compaction = Request::Compaction(CompactionRequest { revision, physical: false });
-            let outcome = primary.follower.forward(&compaction).await;
+            let outcome = primary.follower.forward(&compaction, AuthCaller::default()).await;
             assert!(matches!(outcome, Ok(ForwardOutcome::NotSent)) && began.elapsed().is_zero());
             primary.store.apply(compaction).expect("compacted");
             pass(Duration::from_secs(10)).await;
@@ -132,7 +135,8 @@ async fn primary_revokes_access_without_its_source_and_gives_up_the_way_back() {
         primary.run().await;
         source.conditions.lock()[0] = condition;
         let deletion = Request::AuthUserDelete(AuthUserDeleteRequest { name: "ann".to_owned() });
-        let (began, outcome) = (Instant::now(), primary.follower.forward(&deletion).await);
+        let (began, outcome) =
+            (Instant::now(), primary.follower.forward(&deletion, AuthCaller::default()).await);
         assert!(began.elapsed() <= Duration::from_secs(2));
         assert_eq!(matches!(outcome.expect("it is applied"), ForwardOutcome::NotSent), gives_up);
         assert_eq!(primary.state().alarm.contains("change of users"), gives_up);
