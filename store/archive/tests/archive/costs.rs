@@ -22,7 +22,8 @@ fn count_requests(world: &World, forbids_deletion: bool) -> (MemoryBucket, Count
     (bucket, counts)
 }
 
-/// Runs three members for an hour, or idle for a snapshot interval, and returns the PUT, LIST and GET requests per day.
+/// Runs three members for an hour, or idle for a snapshot interval, and returns the PUT, LIST and
+/// GET requests per day.
 fn count_per_day(upload_interval: Duration, is_writing: bool) -> [u64; 3] {
     let world = World::default();
     let (bucket, counts) = count_requests(&world, false);
