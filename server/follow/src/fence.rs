@@ -83,6 +83,7 @@ impl Follower {
         state: &FollowState,
     ) -> Result<StoreLink> {
         let (mut link, mut found) = (link.clone(), SourceAlarms::default());
+        link.waits_out_overload = true;
         if let Some(status) = link.follow_status().await? {
             found.is_fenced = !self.announce_primary(&mut link, state, status).await?;
         }

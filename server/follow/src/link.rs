@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::Stream;
 use http::uri::PathAndQuery;
 use prost::Message;
+use proto::status::EtcdError;
 use proto::{etcdserverpb as pb, metadata};
 use services::codec::FittedCodec;
 use tonic::body::Body;
@@ -26,6 +27,9 @@ pub(crate) const CLIENT_LABEL: &str = "engram-follower";
 /// The timeout of calls that read the whole store.
 pub(crate) const SCAN_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// The pauses before the repetitions of a call to an overloaded member.
+const OVERLOAD_DELAYS_MS: [u64; 5] = [20, 40, 80, 160, 320];
+
 /// A connection to one member of another cluster. Clones share it.
 #[derive(Clone)]
 pub struct StoreLink {
@@ -36,6 +40,8 @@ pub struct StoreLink {
     pub(crate) is_etcd: Arc<AtomicBool>,
     /// The cluster that the calls name as the successor of the other cluster, or 0.
     pub(crate) successor_id: u64,
+    /// Whether a call that the member rejects with `too many requests` is sent again.
+    pub(crate) waits_out_overload: bool,
 }
 
 impl StoreLink {
@@ -57,6 +63,7 @@ impl StoreLink {
             is_broken: Arc::default(),
             is_etcd: Arc::default(),
             successor_id: 0,
+            waits_out_overload: false,
         }
     }
 
@@ -78,6 +85,21 @@ impl StoreLink {
 
     /// Calls a unary method of etcd, such as `KV/Put`, or the method at an absolute path.
     pub(crate) async fn call<R: Message + Default + 'static>(
+        &self,
+        method: &str,
+        request: impl Message + Clone + 'static,
+    ) -> Result<R> {
+        for delay_ms in OVERLOAD_DELAYS_MS.iter().filter(|_| self.waits_out_overload) {
+            match self.call_once(method, request.clone()).await {
+                Err(error) if error.is(EtcdError::TooManyRequests) => {}
+                result => return result,
+            }
+            tokio::time::sleep(Duration::from_millis(*delay_ms)).await;
+        }
+        self.call_once(method, request).await
+    }
+
+    async fn call_once<R: Message + Default + 'static>(
         &self,
         method: &str,
         request: impl Message + 'static,

@@ -284,6 +284,10 @@ impl RpcClient {
                 self.world().reach(RareState::CallOverLimit);
                 CallFailure::NotAccepted(error)
             }
+            // The binary serves clients only once it is ready, and so knows the recorded source.
+            Some(E::NotPrimary) if self.cluster.lacks_follow_flags() => {
+                CallFailure::NotAccepted(E::NotPrimary)
+            }
             Some(error) if error.code() == proto::status::Code::Unavailable => CallFailure::Unknown,
             None if has(Feature::Users) && status.message() == SKIPPED_AUTH_CHANGES => {
                 CallFailure::Unknown

@@ -244,6 +244,11 @@ impl SimCluster {
         Arc::clone(&self.slots[member].config.lock())
     }
 
+    /// Returns whether a member has joined a cluster with a source, but without `--follow`.
+    pub(crate) fn lacks_follow_flags(&self) -> bool {
+        self.source.is_some() && (0..self.size()).any(|it| self.config(it).follow.source.is_none())
+    }
+
     /// Returns the longest election timeout of any member.
     pub(crate) fn election_timeout_max(&self) -> Duration {
         (0..self.size()).map(|it| self.config(it).election_timeout).max().unwrap_or_default()
