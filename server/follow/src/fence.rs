@@ -43,7 +43,7 @@ impl StoreLink {
     }
 
     /// Returns the other cluster's part in moves, unless it is an etcd.
-    async fn follow_status(&self) -> Result<Option<FollowResponse>> {
+    pub(crate) async fn follow_status(&self) -> Result<Option<FollowResponse>> {
         if self.is_etcd.load(Ordering::Relaxed) {
             return Ok(None);
         }
@@ -84,9 +84,18 @@ impl Follower {
     ) -> Result<StoreLink> {
         let (mut link, mut found) = (link.clone(), SourceAlarms::default());
         link.waits_out_overload = true;
-        if let Some(status) = link.follow_status().await? {
-            found.is_fenced = !self.announce_primary(&mut link, state, status).await?;
-        }
+        let announced = match link.follow_status().await? {
+            Some(status) => self.announce_primary(&mut link, state, status).await,
+            None => Ok(true),
+        };
+        // A cluster that has lost its source to another one must not leave its fence there.
+        let diverged = match announced {
+            Err(error @ FollowError::Diverged(_)) => Some(error),
+            announced => {
+                found.is_fenced = !announced?;
+                None
+            }
+        };
         for alarm in link.alarms().await? {
             let old = self.fence_id(0)..self.fence_id(state.sequence);
             if old.contains(&alarm.member_id) && !state.keeps_fence {
@@ -97,7 +106,7 @@ impl Follower {
             found.is_full |= alarm.alarm() == AlarmType::Nospace;
         }
         *self.source_alarms.lock() = Some(found);
-        if found.is_fenced { reject(FENCED) } else { Ok(link) }
+        diverged.map_or(if found.is_fenced { reject(FENCED) } else { Ok(link) }, Err)
     }
 
     /// Records in the source whether this cluster is its successor, and marks the link accordingly.

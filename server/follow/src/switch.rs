@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout};
 use crate::approach::APPROACH_TIMEOUT;
 use crate::error::{Result, reject};
 use crate::follower::{Follower, check_no_alarm, end_move, is_same_period};
+use crate::lag::FENCED;
 use crate::leases::LeaseRenewer;
 use crate::link::StoreLink;
 use crate::source::{CALL_TIMEOUTS, SourceMember};
@@ -158,6 +159,10 @@ impl Follower {
     async fn check_equal(&self, state: &FollowState) -> Result<StoreLink> {
         let (link, source_revision) = self.current_link().await?;
         let link = self.settle_source(&link, state).await?;
+        let theirs = link.follow_status().await?.and_then(|it| it.state).unwrap_or_default();
+        if theirs.phase().copies_source() {
+            return reject("the source follows another cluster itself");
+        }
         if let Some(alarm) = link.alarms().await?.first() {
             return reject(format!("the source has a {} alarm", alarm.alarm().as_str_name()));
         }
@@ -234,6 +239,11 @@ impl Follower {
             }
         } else {
             self.compare_history(&link, own).await?;
+            // With a higher epoch, this cluster would pass for a successor with the same ID.
+            let theirs = link.follow_status().await?.and_then(|it| it.state).unwrap_or_default();
+            if theirs.successor_id != 0 && state.epoch == 0 {
+                return reject(FENCED);
+            }
         }
         self.advance(state, |next| {
             next.alarm.clear();

@@ -86,6 +86,8 @@ async fn no_other_standby_takes_over_from_a_former_primary_or_releases_it() {
     let source = Side::engram("").await;
     source.ok("put a 1").await;
     let (mut first, second) = (source.follower("").await, source.follower("").await);
+    let chained = second.follower("").await;
+    chained.fails("follow switch --force", "follows another cluster itself").await;
     first.ok("follow switch --force").await;
     source.until("follow status", "former primary").await;
     second.until("get a", "another cluster has taken over").await;
