@@ -125,7 +125,7 @@ async fn lead(member: &Member) {
     loop {
         // The observations start again with each term, so a new leader never acts at once.
         member.upkeep.silent_since.lock().clear();
-        let (mut seen, mut placement) = ((0, Instant::now()), LeaderPlacement::default());
+        let (mut seen, mut placement) = (((0, false), Instant::now()), LeaderPlacement::default());
         let (leadership, mut logged_cause) = (member.leadership(), None);
         ticks.tick().await;
         while leadership.is_leader && member.leadership() == leadership {

@@ -93,6 +93,16 @@ impl RepairView {
         let Some((old_id, limit)) = self.dead_after.and_then(find_dead) else {
             return Ok(VoterStep::Wait);
         };
+        // The voter has died again after it had canceled its replacement by a spare that votes now.
+        let voters =
+            Vec::from_iter(self.members.iter().filter(|it| !it.is_learner).map(|it| it.id.0));
+        if let Some(last) = self.latest.as_ref().filter(|it| it.uses_spare && it.old_id == old_id)
+            && (last.state() == State::Canceled && last.reason != REMOVED)
+            && (voters.contains(&last.new_id) && voters.len() % 2 == 0)
+        {
+            let repair = Repair { witnesses: self.witnesses(old_id)?, ..last.clone() };
+            return Ok(VoterStep::Record(repair, State::Running));
+        }
         let is_ready = |id| self.spares.contains(&id) && self.sound.contains(&id);
         let spare = self.members.iter().find(|it| it.is_learner && is_ready(it.id.0));
         let missing = || format!("member {old_id:x} is dead, and no spare has caught up");
@@ -255,6 +265,11 @@ mod tests {
             ("v v - s", "canceled"),
         ];
         check(&record(State::Running, true), 0, &table);
+        check(
+            &record(State::Canceled, true),
+            0,
+            &[("v v v10 v", "4 for 3"), ("v v v10 v v", "blocked")],
+        );
     }
 
     #[test]

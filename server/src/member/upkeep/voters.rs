@@ -20,8 +20,12 @@ use crate::member::Member;
 use crate::member::error::ServeError;
 
 /// Takes all steps that are possible now. `seen` holds the sequence number of the latest record,
-/// and the time at which this leader first saw it.
-pub(super) async fn restore(leader: &Member, seen: &mut (u64, Instant)) -> Result<(), ServeError> {
+/// whether its member seemed dead, and the time since which both hold. A member that returns thus
+/// has the full time for its repair.
+pub(super) async fn restore(
+    leader: &Member,
+    seen: &mut ((u64, bool), Instant),
+) -> Result<(), ServeError> {
     let (settings, longest) = (leader.config.upkeep, measure_silence(leader).into_values().max());
     if settings.auto_repair || settings.replace_dead_after.is_some() {
         // Once a member is dead, its release cannot be checked any more.
@@ -32,8 +36,9 @@ pub(super) async fn restore(leader: &Member, seen: &mut (u64, Instant)) -> Resul
     while has_dead || running_repair(leader).is_some() {
         let view = observe(leader).await?;
         if let Some(latest) = &view.latest {
-            if latest.sequence != seen.0 {
-                *seen = (latest.sequence, Instant::now());
+            let now = (latest.sequence, view.is_abandoned());
+            if now != seen.0 {
+                *seen = (now, Instant::now());
             }
             clear_alarms(leader, latest.old_id).await?;
         }
