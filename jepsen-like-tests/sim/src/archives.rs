@@ -295,6 +295,10 @@ impl ArchiveSource for MemberSource {
         Ok(())
     }
 
+    fn is_upgraded(&self) -> bool {
+        true
+    }
+
     fn cluster_keys(&self) -> archive::Result<Option<ClusterKeys>> {
         Ok(None)
     }

@@ -24,6 +24,8 @@ pub(crate) const BATCHES: &str = "batches";
 pub(crate) const CHANGES: &str = "changes";
 pub(crate) const CHECKSUMS: &str = "checksums";
 pub(crate) const HEAD: &str = "head";
+/// A folder with nothing but a head that release 0.3.0 rejects as too new.
+pub(crate) const GUARD: &str = "19700101T000000Z-00000002";
 pub(crate) const KEYS: &str = "keys";
 pub(crate) const SNAPSHOTS: &str = "snapshots";
 

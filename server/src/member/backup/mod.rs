@@ -13,6 +13,7 @@ use archive::{
 };
 use proto::archive::Position;
 use store::StorageError;
+use store::limits::IDENTITY_VERSION;
 use tokio::runtime::Handle;
 
 use super::Member;
@@ -115,6 +116,10 @@ impl ArchiveSource for MemberSource {
         let member = self.member()?;
         member.follower.check_readable().map_err(unavailable)?;
         self.wait_for(async move { member.consensus.read_index().await.map_err(unavailable) })
+    }
+
+    fn is_upgraded(&self) -> bool {
+        self.member().is_ok_and(|it| it.reader.state_machine_version() >= IDENTITY_VERSION)
     }
 
     fn confirm_current(&self) -> Result<()> {

@@ -63,7 +63,9 @@ impl Assembly<'_> {
                     Some(true) => self.add_with_ancestors(&mut members, at),
                     None if self.is_covered_by_format_1(&members, folder)? => {
                         placed.insert(at);
-                        leftovers.push(folder.clone());
+                        if !self.add_part_before(&mut members, at)? {
+                            leftovers.push(folder.clone());
+                        }
                     }
                     _ => {}
                 }
@@ -93,6 +95,19 @@ impl Assembly<'_> {
             }
             child = parent;
         }
+    }
+
+    /// Adds a folder up to the start of a timeline, if a digest shows that it leads there.
+    fn add_part_before(&self, members: &mut Members, at: usize) -> Result<bool> {
+        let (folder, starts) =
+            (&self.folders[at], members.keys().map(|it| self.folders[*it].start));
+        let Some(first) = starts.min_by_key(|it| it.index) else { return Ok(false) };
+        if folder.start.index >= first.index || self.passes_through(folder, first)? != Some(true) {
+            return Ok(false);
+        }
+        self.add_with_ancestors(members, at);
+        members.insert(at, Some(first));
+        Ok(true)
     }
 
     fn find_parent(&self, child: &Folder) -> Option<usize> {

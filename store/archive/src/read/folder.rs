@@ -6,7 +6,7 @@ use proto::archive::{Position, TimelineHead};
 
 use super::format1;
 use crate::error::{Result, ignore_damage};
-use crate::format::{self, BATCHES, ChangesFile, FolderName, HEAD, KEYS, SnapshotFile};
+use crate::format::{self, BATCHES, ChangesFile, FolderName, GUARD, HEAD, KEYS, SnapshotFile};
 use crate::storage::Storage;
 
 #[derive(Clone, Debug, Default)]
@@ -27,7 +27,9 @@ impl Folder {
     /// Returns the names of an archive's folders, from old to new.
     pub(crate) fn list_names(storage: &Storage) -> Result<Vec<FolderName>> {
         let all = storage.list_folders()?;
-        let mut names = Vec::from_iter(all.iter().filter_map(|it| FolderName::parse(it)));
+        let mut names = Vec::from_iter(
+            all.iter().filter(|it| *it != GUARD).filter_map(|it| FolderName::parse(it)),
+        );
         names.sort();
         Ok(names)
     }

@@ -173,7 +173,7 @@ impl Uploader {
         }
         let (end, stored) = (entries.end(), file.len() as u64);
         shared.storage()?.put(&path, file)?;
-        shared.update_head(&session.id, |head| head.end = Some(end));
+        shared.update_head(&session.id, |head| (head.end, head.confirmed_ms) = (Some(end), 0));
         shared.buffer.release(end);
         let mut state = shared.state.lock();
         state.written.plain += entries.changes.len() as u64;

@@ -89,6 +89,9 @@ pub trait ArchiveSource: Send + Sync + 'static {
         self.catch_up()
     }
 
+    /// Returns whether no member runs release 0.3.0 anymore.
+    fn is_upgraded(&self) -> bool;
+
     /// Captures the current state, and calls `open` with it. The position needs no time.
     fn snapshot(&self, open: OpenSnapshot<'_>) -> Result<()>;
 

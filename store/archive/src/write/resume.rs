@@ -212,7 +212,8 @@ pub(super) const HANDOVER: Duration = Duration::from_secs(15);
 pub(super) fn record_handover(head: &mut TimelineHead, all: &[Timeline], uptime_ms: u64) {
     let related = all.iter().filter(|it| it.head.owner == head.owner);
     for seen in related.map(|it| record_other_store(it, uptime_ms)) {
-        if let Some(known) = head.predecessors.iter_mut().find(|it| it.timeline == seen.timeline) {
+        let mut others = head.predecessors.iter_mut().filter(|it| !it.is_same_store);
+        if let Some(known) = others.find(|it| it.timeline == seen.timeline) {
             *known = Predecessor { index_max: known.index_max.max(seen.index_max), ..seen };
         }
     }

@@ -5,6 +5,10 @@
 
 use std::time::Duration;
 
+/// The limits of the time for which the files of another store stay after its end.
+const TRIAL_MIN: Duration = Duration::from_secs(300);
+const TRIAL_MAX: Duration = Duration::from_secs(24 * 3600);
+
 /// A timeline that may be pruned.
 #[derive(Clone, Debug)]
 pub(super) struct TimelineUsage {
@@ -66,6 +70,10 @@ pub(super) fn plan_pruning(
         at + 1 < timelines.len() && (is_replaced || !has_snapshot(&timelines[at]))
     };
     let mut verdicts = Vec::from_iter(timelines.iter().enumerate().map(|(at, timeline)| {
+        // The other store may still run, or need a longer retention than a trial of its restore.
+        if !timeline.is_same_store && timeline.ended < retention.clamp(TRIAL_MIN, TRIAL_MAX) {
+            return Verdict::Keep;
+        }
         if timeline.ended >= retention && may_delete(at) {
             return Verdict::Delete;
         }
@@ -101,7 +109,7 @@ mod tests {
     /// Parses the ages of snapshots in days, and after a slash that of the end. `!` marks an
     /// unusable snapshot, and `other` another store. Each chain has one byte.
     fn parse(text: &str) -> TimelineUsage {
-        let days = |text: &str| Duration::from_secs(text.trim_matches([' ', '!']).parse().unwrap());
+        let days = |text: &str| TRIAL_MAX * text.trim_matches([' ', '!']).parse().unwrap();
         let (chains, ended) = text.trim_start_matches("other").split_once('/').unwrap();
         let chains = chains.split_whitespace().map(|it| ChainUsage {
             age: days(it),
@@ -114,7 +122,7 @@ mod tests {
 
     fn plan(timelines: &[&str], bytes_max: Option<u64>) -> PruningPlan {
         let timelines = Vec::from_iter(timelines.iter().map(|it| parse(it)));
-        plan_pruning(&timelines, Duration::from_secs(7), bytes_max)
+        plan_pruning(&timelines, 7 * TRIAL_MAX, bytes_max)
     }
 
     #[test]
@@ -133,6 +141,7 @@ mod tests {
                 &["40/35", "30 20/10", "/9", "/0"],
                 &[Delete, KeepFrom(1), Delete, Keep],
             ),
+            ("a trial beside a running store", &["other 30 9 8/0", "0/0"], &[Keep, Keep]),
             ("a recent restore", &["other 9 8/6", "6/0"], &[KeepFrom(1), Keep]),
             ("an old restore", &["other 9 8/7", "7/0"], &[Delete, KeepFrom(0)]),
             ("a restored store without a snapshot", &["other 30 20/9", "/0"], &[KeepFrom(1), Keep]),

@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
-use proto::archive::Position;
+use proto::archive::{Position, TimelineHead};
 
 use super::prune::{Pruner, Survey};
 use super::resume::{HANDOVER, record_handover};
 use super::shared::{Session, Shared, Task, WrittenBytes};
 use crate::error::{ArchiveError, Result};
-use crate::format::{FolderName, SnapshotChecksum, SnapshotFile};
+use crate::format::{FolderName, GUARD, HEAD, SnapshotChecksum, SnapshotFile, encode_record};
 use crate::read::Archive;
 use crate::read::assemble::list_timelines;
 use crate::read::folder::Folder;
@@ -47,7 +47,9 @@ pub(super) struct Upkeep {
     must_replace_snapshot: bool,
     /// The time of the last rehearsal if it had no result, and the wait after it.
     rehearsal_retry: Option<(Duration, Duration)>,
-    /// Whether this session began the first timeline of a restored `engram cluster`.
+    /// Whether this session has made release 0.3.0 reject the archive.
+    has_written_guard: bool,
+    /// Whether this session is among the first of a restored `engram cluster`.
     awaits_handover: bool,
 }
 
@@ -64,9 +66,8 @@ impl Upkeep {
     pub(super) fn step(&mut self, shared: &Shared, flush: Flush<'_>) -> Result<()> {
         let Some(Session { id, head, .. }) = find_session(shared) else { return Ok(()) };
         if id != self.session_id {
-            let is_new_store = head.parent.is_empty()
-                && !head.predecessors.is_empty()
-                && head.predecessors.iter().all(|it| !it.is_same_store);
+            let is_new_store = Duration::from_millis(head.uptime_ms) < HANDOVER
+                && head.predecessors.iter().any(|it| !it.is_same_store);
             let plain_bytes_before = shared.state.lock().written.plain;
             *self = Self {
                 session_id: id,
@@ -191,6 +192,7 @@ impl UpkeepStep<'_> {
             Survey { archive: &archive, all: &all, own, folder: &session.folder, uptime_ms };
         let (damaged_files, restorable_from) = self.find_damage(&survey)?;
         self.prune(&survey, &session);
+        self.write_guard(&all);
         let pruner = &self.upkeep.pruner;
         let newest = own.snapshots.iter().rfind(|it| pruner.is_usable(it));
         let later = |index: u64| own.changes.files().iter().filter(move |it| it.end.index > index);
@@ -240,6 +242,18 @@ impl UpkeepStep<'_> {
             tracing::error!(archive = %self.shared.settings.url, %error, "the archive is damaged");
         }
         Ok((damage.len(), restorable_from))
+    }
+
+    /// Makes release 0.3.0 reject the archive once no member runs it. It would otherwise restore its
+    /// own files as the latest state. The next survey repeats a failed attempt.
+    fn write_guard(&mut self, all: &[Timeline]) {
+        let has_format_1 =
+            all.iter().flat_map(|it| it.list_folders()).any(|it| it.name.is_format_1());
+        if has_format_1 && !self.upkeep.has_written_guard && self.shared.source.is_upgraded() {
+            let (path, head) = (format!("{GUARD}/{HEAD}"), encode_record(&TimelineHead::default()));
+            let written = self.shared.storage().and_then(|storage| storage.put(&path, head));
+            self.upkeep.has_written_guard = written.is_ok();
+        }
     }
 
     fn prune(&mut self, survey: &Survey<'_>, session: &Session) {

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use engram_archive::*;
 use prost::Message;
@@ -170,4 +171,36 @@ fn a_merged_file_stands_in_for_its_deleted_parts_but_a_file_of_a_copy_continues_
     (0..9).for_each(|_| _ = copys.put(&copy, "copy"));
     copys.upload(&copy);
     assert_has(world.restore(Target::Latest), "can be restored is revision 6");
+}
+
+#[test]
+fn a_late_upload_of_the_newer_release_does_not_hide_its_earlier_points() {
+    let (world, store) = create();
+    let writer = world.start(&store, settings());
+    let early = world.archive(&store, &writer, "early");
+    world.archive(&store, &writer, "last");
+    let mut old = OldTimeline::begin(&world, &store, OLD);
+    old.put(&store, "in both");
+    world.step(&writer, SECOND);
+    stop(writer);
+    old.archive(&store, "old");
+    assert_eq!(world.restore(Target::Latest), "old");
+    assert_eq!(world.restore(Target::Revision(early.revision)), "early");
+}
+
+#[test]
+fn the_older_release_finds_a_head_that_it_rejects_once_all_members_are_upgraded() {
+    let (world, store) = create();
+    OldTimeline::begin(&world, &store, OLD).archive(&store, "old");
+    for is_upgraded in [false, true] {
+        store.is_upgraded.store(is_upgraded, Ordering::Relaxed);
+        let writer = world.start(&store, settings());
+        world.archive(&store, &writer, "new");
+        stop(writer);
+        let files = world.bucket.files();
+        let visible = files.iter().filter(|it| it.0.ends_with("/head") && !it.0.contains('.'));
+        let too_new = visible.filter(|it| it.1.starts_with(b"ENGRARC\x02")).count();
+        assert_eq!(too_new, usize::from(is_upgraded));
+        assert_eq!((world.restore(Target::Latest).as_str(), world.timelines().len()), ("new", 1));
+    }
 }

@@ -47,6 +47,7 @@ impl World {
             state: Mutex::default(),
             leads: true.into(),
             can_snapshot: true.into(),
+            is_upgraded: false.into(),
             keys: Mutex::default(),
             cluster_id: 1.into(),
         };
@@ -162,6 +163,7 @@ pub(crate) struct OneKeyStore {
     state: Mutex<(Position, Vec<u8>)>,
     pub(crate) leads: AtomicBool,
     pub(crate) can_snapshot: AtomicBool,
+    pub(crate) is_upgraded: AtomicBool,
     /// The keys of the `engram cluster`, if the store belongs to one.
     pub(crate) keys: Mutex<Option<&'static str>>,
     cluster_id: AtomicU64,
@@ -230,6 +232,10 @@ impl ArchiveSource for OneKeyStore {
 
     fn catch_up(&self) -> Result<()> {
         Ok(())
+    }
+
+    fn is_upgraded(&self) -> bool {
+        self.is_upgraded.load(Ordering::Relaxed)
     }
 
     fn snapshot(&self, open: OpenSnapshot<'_>) -> Result<()> {
