@@ -95,8 +95,11 @@ impl Grpc {
             return DispatchFuture::rejected(rejection, Some(call));
         }
         // Always record the caller of a stream, because authentication may be enabled while it is
-        // open. A unary call skips this work while authentication is off.
-        if self.member.reader().auth_enabled() || counts.method.call_type != CallType::Unary {
+        // open. A unary call skips this work while authentication is off, unless it is a replay.
+        if self.member.reader().auth_enabled()
+            || counts.method.call_type != CallType::Unary
+            || request.headers().contains_key(proto::metadata::SUCCESSOR)
+        {
             let name = self.common_name(&request);
             let caller = Caller::from_headers(request.headers(), name.as_ref());
             request.extensions_mut().insert(caller);
