@@ -183,11 +183,16 @@ impl SourceDialer for SimDialer {
             // A request that has been sent cannot be taken back.
             let call = tokio::spawn(async move {
                 source.carry(&caller, &process.observer, &caller).await?;
-                let is_hash = request.uri().path().ends_with("/HashKV");
-                let Ok(response) = match request.uri().path().starts_with("/engram.") {
+                let method = request.uri().path().to_owned();
+                let is_hash = method.ends_with("/HashKV");
+                let Ok(response) = match method.starts_with("/engram.") {
                     true if source.is_etcd => Ok(Status::unimplemented("").into_http()),
                     _ => process.root.clone().oneshot(request).await,
                 };
+                if let Some(status) = Status::from_header_map(response.headers()) {
+                    let (name, error) = (caller.process, status.message());
+                    source.cluster.world.note(format_args!("{name} {method}: {error}"));
+                }
                 source.carry(&process.observer, &caller, &caller).await?;
                 let ends = [Arc::clone(&process.observer), caller];
                 Ok(response.map(|body| source.carry_body(body, ends, is_hash)))
