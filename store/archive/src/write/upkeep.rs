@@ -244,8 +244,8 @@ impl UpkeepStep<'_> {
         Ok((damage.len(), restorable_from))
     }
 
-    /// Makes release 0.3.0 reject the archive once no member runs it. It would otherwise restore its
-    /// own files as the latest state. The next survey repeats a failed attempt.
+    /// Makes release 0.3.0 reject the archive once no member runs it. It would otherwise restore
+    /// its own files as the latest state. The next survey repeats a failed attempt.
     fn write_guard(&mut self, all: &[Timeline]) {
         let has_format_1 =
             all.iter().flat_map(|it| it.list_folders()).any(|it| it.name.is_format_1());
