@@ -154,9 +154,16 @@ impl Follower {
         if !self.is_upgraded() || !self.phase().is_writable() {
             return reject("this cluster follows another one, or has a member of release 0.3.0");
         }
-        if call.sequence != state.sequence {
-            return Err(EtcdError::FollowStateChanged.into());
+        let recorded = match call.sequence == state.sequence {
+            true => self.advance(state, |next| next.successor_id = call.successor_id).await,
+            false => Err(EtcdError::FollowStateChanged.into()),
+        };
+        match recorded {
+            // Several tasks of the other cluster can send the same request.
+            Err(error) if error.is(EtcdError::FollowStateChanged) => {
+                if self.state().successor_id == call.successor_id { Ok(()) } else { Err(error) }
+            }
+            recorded => recorded.map(drop),
         }
-        self.advance(state, |next| next.successor_id = call.successor_id).await.map(drop)
     }
 }
