@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::error::{Result, reject, tolerate};
 use crate::follower::{Follower, check_no_alarm};
 
-/// How long a command waits for the copy to catch up.
+/// How long a command waits for the copy to catch up, or a switch back for the replay to gain.
 pub(crate) const APPROACH_TIMEOUT: Duration = Duration::from_secs(60);
 /// The lag at which a switch begins. Each round of waiting allows this much more.
 const LAG_STEP: Duration = Duration::from_millis(25);
@@ -22,26 +22,31 @@ const WRITE_INTERVALS_US: (u64, u64) = (1_000, 128_000);
 
 impl Follower {
     pub(crate) async fn approach(&self) -> Result {
-        let rounds = async {
-            let mut allowed = LAG_STEP;
-            loop {
-                let began = Instant::now();
-                let has_arrived = match self.phase().copies_source() {
-                    true => tolerate(EtcdError::Timeout, self.catch_up().await)?.is_some(),
-                    false => self.chase_writers().await?,
-                };
-                if has_arrived && began.elapsed() <= allowed {
-                    return Ok(());
+        let (mut allowed, mut least_lag) = (LAG_STEP, u64::MAX);
+        let mut deadline = Instant::now() + APPROACH_TIMEOUT;
+        loop {
+            let began = Instant::now();
+            let round = async {
+                match self.phase().copies_source() {
+                    true => Ok(tolerate(EtcdError::Timeout, self.catch_up().await)?.is_some()),
+                    false => self.chase_writers().await,
                 }
-                allowed = (allowed + LAG_STEP).min(self.settings.election_timeout);
+            };
+            let (arrived, lag) = (timeout_at(deadline, round).await, self.lag().revisions);
+            let Ok(has_arrived) = arrived else {
+                return reject(format!(
+                    "the copy is still {lag} revisions behind; see `engram ctl follow status`"
+                ));
+            };
+            if has_arrived? && began.elapsed() <= allowed {
+                return Ok(());
             }
-        };
-        timeout(APPROACH_TIMEOUT, rounds).await.unwrap_or_else(|_| {
-            reject(format!(
-                "the copy is still {} revisions behind; see `engram ctl follow status`",
-                self.lag().revisions
-            ))
-        })
+            // A switch back that gave up would release the writers, and lose what it has gained.
+            if self.state().write_interval_us > 0 && lag < least_lag {
+                (least_lag, deadline) = (lag, Instant::now() + APPROACH_TIMEOUT);
+            }
+            allowed = (allowed + LAG_STEP).min(self.settings.election_timeout);
+        }
     }
 
     /// Gives the replay one round to reach the current revision, and returns whether it did.

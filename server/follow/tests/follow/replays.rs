@@ -85,6 +85,8 @@ async fn switch_back_slows_writers_that_are_faster_than_the_replay() {
     let (source, primary) = switch().await;
     *source.round_trip.lock() = Duration::from_millis(20);
     let put = Request::Put(PutRequest { key: "hot".into(), ..Default::default() });
+    // Each of these pairs takes its own round trips, so the backlog alone needs over a minute.
+    (0..3_500).for_each(|_| create_and_delete(&primary.store));
     // Together these write 2,000 times a second, until the state machine rejects them.
     let write = || async {
         while primary.state().phase() == Phase::Primary {
