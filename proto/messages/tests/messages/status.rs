@@ -79,6 +79,11 @@ const EXPECTED: &[(EtcdError, i32, &str)] = &[
     (TooManyLimits, 9, "at most 256 limits and 256 quotas are allowed"),
     (PrefixTooLarge, 9, "a new quota cannot cover more than a million keys"),
     (NotPrimary, 9, "this cluster follows another one, and accepts no writes"),
+    (
+        FormerPrimary,
+        9,
+        "another cluster has taken over from this one; see `engram ctl follow status`",
+    ),
     (Seeding, 14, "this cluster is still copying its source; see `engram ctl follow status`"),
     (FollowStateChanged, 9, "another step of the move came first; try again"),
     (HistoryDiffers, 9, "the changes of the source do not fit the data of this cluster"),
