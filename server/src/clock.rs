@@ -25,6 +25,11 @@ impl Moment {
 pub trait Clock: Send + Sync {
     /// Returns the current time, which is never earlier than a previously returned time.
     fn now(&self) -> Moment;
+
+    /// Returns the date for a command that records it. Unlike [`Clock::now`], it can go back.
+    fn unix_time(&self) -> Duration {
+        since_1970()
+    }
 }
 
 /// The operating system's monotonic clock.

@@ -56,6 +56,10 @@ struct ProcessClock {
 }
 
 impl Clock for ProcessClock {
+    fn unix_time(&self) -> Duration {
+        self.now().0
+    }
+
     fn now(&self) -> Moment {
         let elapsed = self.began.elapsed();
         let (mut lost, mut made_up) = (Duration::ZERO, Duration::ZERO);

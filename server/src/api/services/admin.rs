@@ -246,8 +246,8 @@ impl Admin for AdminService {
                 if request != pb::FollowRequest::default() || !member.follower.awaits_users() {
                     member.authorize(&caller, Call::Administration).await?;
                 }
-                let result =
-                    Box::pin(member.follower.command(request, archive::now_ms() * 1000)).await;
+                let now_us = member.clock().unix_time().as_millis() as i64 * 1000;
+                let result = Box::pin(member.follower.command(request, now_us)).await;
                 result.map_err(|error| ServeError::Precondition(error.to_string()))
             };
             entry.end(run.await)
