@@ -28,11 +28,17 @@ fn only_the_same_seed_produces_the_same_trace() {
 #[test]
 fn damaged_lost_and_diverged_members_repair_themselves_under_faults() {
     use Feature::{Crashes, DamagedDisks, Distances, Partitions, Repairs, Wipes};
-    for (seed, loss) in (1..).zip([Wipes, DamagedDisks, Wipes, DamagedDisks]) {
+    for (first, loss) in [(1, Wipes), (2, DamagedDisks)] {
         let features = [loss, Repairs, Crashes, Partitions, Distances];
-        let outcome = run_clean(&Settings::only(seed, &features));
-        for state in [RareState::MemberRepaired, RareState::DivergenceRepaired] {
-            assert!(outcome.reached.contains_key(&state), "seed {seed} has not reached {state}");
+        let runs = (first..20).step_by(2).map(|seed| run_clean(&Settings::only(seed, &features)));
+        // A member that dies for good is not repaired, and leaves too few voters for a divergence.
+        let survived = runs.filter(|it| !it.reached.contains_key(&RareState::MemberDiedInRepair));
+        let survived = Vec::from_iter(survived.take(2));
+        assert_eq!(survived.len(), 2);
+        for RunOutcome { seed, reached, .. } in survived {
+            for state in [RareState::MemberRepaired, RareState::DivergenceRepaired] {
+                assert!(reached.contains_key(&state), "seed {seed} has not reached {state}");
+            }
         }
     }
 }
