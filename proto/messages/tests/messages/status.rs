@@ -103,8 +103,8 @@ fn error_table_and_expected_table_list_the_same_errors() {
     let expected: HashSet<EtcdError> = EXPECTED.iter().map(|row| row.0).collect();
     let all: HashSet<EtcdError> = EtcdError::ALL.iter().copied().collect();
     assert_eq!(expected, all);
-    assert_eq!(EXPECTED.len(), 73);
-    assert_eq!(EtcdError::ALL.len(), 73);
+    assert_eq!(EXPECTED.len(), 74);
+    assert_eq!(EtcdError::ALL.len(), 74);
 }
 
 #[test]
