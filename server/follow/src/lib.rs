@@ -38,6 +38,7 @@ mod source;
 mod switch;
 mod tasks;
 mod users;
+mod window;
 
 pub use backlog::Backlog;
 pub use dialer::SourceDialer;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use proto::etcdserverpb::request_op::Request;
+use proto::etcdserverpb::response_op::Response;
 use proto::mvccpb::KeyValue;
 
 use crate::error::Result;
@@ -15,6 +16,13 @@ use crate::link::{StoreLink, probe};
 /// 128.
 const LEVEL_OPERATIONS_MAX: usize = 32;
 
+/// A revision that a request writes unless the other cluster has it.
+pub(crate) struct OfferedRevision {
+    pub(crate) changes: Vec<KeyValue>,
+    /// The proof that the cluster has the revision before, unless that is known.
+    pub(crate) condition: Option<pb::Compare>,
+}
+
 impl StoreLink {
     /// Writes the changes of a revision to a cluster that is at the revision before it. A deletion
     /// has version 0.
@@ -22,31 +30,40 @@ impl StoreLink {
     /// Returns whether they were written, which they are not a second time, and the cluster's
     /// revision.
     pub async fn write_revision(&self, changes: &[KeyValue]) -> Result<(bool, i64)> {
-        self.write_revision_if(changes, None).await
+        let offered = [OfferedRevision { changes: changes.to_vec(), condition: None }];
+        let (written, revision) = self.write_one_of(&offered).await?;
+        Ok((written.is_some(), revision))
     }
 
-    /// Does the same as [`Self::write_revision`], but only if `condition` holds too.
-    pub(crate) async fn write_revision_if(
+    /// Writes the first of these revisions whose conditions hold, if any. Returns its position
+    /// among them, and the cluster's revision.
+    pub(crate) async fn write_one_of(
         &self,
-        changes: &[KeyValue],
-        condition: Option<pb::Compare>,
-    ) -> Result<(bool, i64)> {
-        if let Some(id) = self.find_ended_lease(changes).await? {
+        offered: &[OfferedRevision],
+    ) -> Result<(Option<usize>, i64)> {
+        if let [only] = offered
+            && let Some(id) = self.find_ended_lease(&only.changes).await?
+        {
             let response: pb::LeaseRevokeResponse =
                 self.call("Lease/LeaseRevoke", pb::LeaseRevokeRequest { id }).await?;
-            return Ok((true, response.header.unwrap_or_default().revision));
+            return Ok((Some(0), response.header.unwrap_or_default().revision));
         }
-        let mut success = self.choose_operations(changes).await?;
-        while success.len() > LEVEL_OPERATIONS_MAX {
-            let nest = |part: &[_]| {
-                Request::RequestTxn(pb::TxnRequest { success: part.to_vec(), ..Default::default() })
-            };
-            success = success.chunks(LEVEL_OPERATIONS_MAX).map(nest).map(operation).collect();
+        let mut request = None;
+        for OfferedRevision { changes, condition } in offered.iter().rev() {
+            request = Some(pb::TxnRequest {
+                compare: not_written_yet(changes).into_iter().chain(condition.clone()).collect(),
+                success: nest_operations(self.choose_operations(changes).await?),
+                failure: request.map(Request::RequestTxn).map(operation).into_iter().collect(),
+            });
         }
-        let compare = not_written_yet(changes).into_iter().chain(condition).collect();
-        let request = pb::TxnRequest { compare, success, failure: Vec::new() };
-        let response: pb::TxnResponse = self.call("KV/Txn", request).await?;
-        Ok((response.succeeded, response.header.unwrap_or_default().revision))
+        let response: pb::TxnResponse = self.call("KV/Txn", request.unwrap_or_default()).await?;
+        let mut levels = std::iter::successors(Some(&response), |level| {
+            match level.responses.first()?.response.as_ref()? {
+                Response::ResponseTxn(nested) => Some(nested),
+                _ => None,
+            }
+        });
+        Ok((levels.position(|it| it.succeeded), response.header.unwrap_or_default().revision))
     }
 
     /// Returns the lease whose end made a revision that is too large for one request.
@@ -99,6 +116,16 @@ impl StoreLink {
     }
 }
 
+fn nest_operations(mut operations: Vec<pb::RequestOp>) -> Vec<pb::RequestOp> {
+    let nest = |part: &[_]| {
+        Request::RequestTxn(pb::TxnRequest { success: part.to_vec(), ..Default::default() })
+    };
+    while operations.len() > LEVEL_OPERATIONS_MAX {
+        operations = operations.chunks(LEVEL_OPERATIONS_MAX).map(nest).map(operation).collect();
+    }
+    operations
+}
+
 fn operation(request: Request) -> pb::RequestOp {
     pb::RequestOp { request: Some(request) }
 }
@@ -129,7 +156,8 @@ pub(crate) fn is_written(kv: &KeyValue) -> pb::Compare {
 /// Returns whether the request for a revision can be made before the source has the earlier ones.
 /// Larger revisions are shortened with the help of the source's keys.
 pub(crate) fn is_self_contained(changes: &[KeyValue]) -> bool {
-    changes.len() <= 4 * LEVEL_OPERATIONS_MAX && changes.iter().all(|kv| kv.key.len() <= 4096)
+    (1..=4 * LEVEL_OPERATIONS_MAX).contains(&changes.len())
+        && changes.iter().all(|kv| kv.key.len() <= 4096)
 }
 
 fn compare_modified(kv: &KeyValue, result: CompareResult, revision: i64) -> pb::Compare {

@@ -1,6 +1,7 @@
 //! Tests the replay of a primary's revisions to its source.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use engram_follow::ForwardOutcome;
@@ -48,12 +49,32 @@ async fn new_leader_waits_for_a_creation_that_its_predecessor_has_sent() {
         }
         create_and_delete(&primary.store);
         let predecessor = async {
+            // It sends the creation once the source has the revision before.
+            while *source.is_next_txn_overtaken.lock() {
+                pass(DELAY / 100).await;
+            }
             pass(DELAY).await;
             source.members[0].put("brief", 1);
         };
         tokio::join!(primary.run(), predecessor);
         primary.assert_equals(&source);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_replay_is_reported_until_the_source_has_accepted_a_request_again() {
+    let (source, primary) = switch().await;
+    primary.store.put("precious", 2);
+    *source.next_txn_delay.lock() = Some(100 * DELAY);
+    let steps = async {
+        for is_reported in [false, true] {
+            while primary.state().report.is_some_and(|it| !it.problem.is_empty()) == is_reported {
+                pass(DELAY / 100).await;
+            }
+        }
+    };
+    primary.run_with(steps).await;
+    primary.assert_equals(&source);
 }
 
 #[tokio::test(start_paused = true)]
@@ -65,19 +86,43 @@ async fn replay_without_a_failure_waits_only_for_the_fence() {
     primary.assert_equals(&source);
 }
 
-#[tokio::test(start_paused = true)]
-async fn replay_over_a_distance_keeps_many_revisions_in_flight_and_in_order() {
+/// Replays puts and deletions at a round trip of 20 ms, and returns the revisions per second.
+async fn replay_reordered(jitter_ms: u64, keys: usize, bytes_max: usize) -> f64 {
     let (source, primary) = switch().await;
     *source.round_trip.lock() = Duration::from_millis(20);
-    for number in 0..2_000 {
-        let key = format!("key{}", number % 53);
-        if number % 7 == 0 { primary.store.delete(&key) } else { primary.store.put(&key, 1) }
+    source.jitter_ms.store(jitter_ms, Ordering::Relaxed);
+    for number in 0..1_000 {
+        let key = format!("key{}", number % keys);
+        match number % 7 {
+            0 => primary.store.delete(&key),
+            size => primary.store.put(&key, bytes_max / size),
+        }
     }
-    let (began, goal) = (Instant::now(), primary.store.reader().revision());
-    primary.run_until(|| source.members[0].reader().revision() == goal).await;
-    // One revision at a time would take 40 s after the fence.
-    assert!(began.elapsed() < Duration::from_secs(12), "{:?}", began.elapsed());
+    let goal = primary.store.reader().revision().0;
+    let reach = async |revision| {
+        while source.members[0].reader().revision().0 < revision {
+            assert_eq!(primary.state().alarm, "");
+            pass(Duration::from_millis(5)).await;
+        }
+        Instant::now()
+    };
+    let (began, ended) = primary.run_with(async { (reach(3).await, reach(goal).await) }).await;
+    pass(DELAY).await;
     primary.assert_equals(&source);
+    goal as f64 / (ended - began).as_secs_f64()
+}
+
+#[tokio::test(start_paused = true)]
+async fn replay_over_a_distance_keeps_its_rate_although_the_source_reorders_requests() {
+    let rate = replay_reordered(5, 101, 500).await;
+    assert!(rate > 500.0, "{rate} revisions a second");
+}
+
+#[tokio::test(start_paused = true)]
+async fn replay_gives_the_same_history_in_any_order_of_its_requests() {
+    for (jitter_ms, keys, bytes_max) in [(40, 1, 9), (3, 2, 9), (40, 5, 9), (10, 11, 30_000)] {
+        replay_reordered(jitter_ms, keys, bytes_max).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

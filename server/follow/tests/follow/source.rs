@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,14 +13,16 @@ use engram_follow::{Backlog, FollowError, Result, SourceDialer, SourceSnapshot, 
 use futures::stream;
 use parking_lot::Mutex;
 use prost::Message;
-use proto::admin::FollowSource;
+use proto::admin::follow_request::Action;
+use proto::admin::{FollowRequest, FollowResponse, FollowSource, FollowState};
 use proto::etcdserverpb as pb;
+use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::mvccpb::{Event, KeyValue};
 use raft_proto::log::command::Request;
 use raft_proto::log::{Batch, Command, SourceRow};
 use services::codec::FittedCodec;
 use store::engine::Memory;
-use store::{LogId, Reader, ResponseMode, Revision, StorageError, Store, StoreOptions};
+use store::{LogId, Reader, Response, ResponseMode, Revision, StorageError, Store, StoreOptions};
 use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
@@ -65,6 +68,10 @@ impl MemoryStore {
     }
 
     pub(crate) fn apply(&self, request: Request) -> Result {
+        self.execute(request).map(drop)
+    }
+
+    fn execute(&self, request: Request) -> Result<Response> {
         let store = &mut self.store.lock().0;
         let at = LogId { term: 1, index: store.position().index + 1 };
         let commands = vec![Command { header: None, request: Some(request) }];
@@ -72,7 +79,7 @@ impl MemoryStore {
         let mut applied = store.apply(at, &batch, ResponseMode::Skip).expect("memory works");
         self.backlog.push(&applied.events);
         self.batches.send_replace(());
-        applied.outcomes.remove(0).result.map(drop).map_err(|error| error.0.into())
+        applied.outcomes.remove(0).result.map_err(|error| error.0.into())
     }
 
     pub(crate) fn delete(&self, key: &str) {
@@ -115,14 +122,18 @@ pub(crate) struct MockSource {
     /// Alters each snapshot. A row that becomes `None` cannot be read.
     pub(crate) damage: Mutex<Damage>,
     pub(crate) alarms: Mutex<Vec<pb::AlarmMember>>,
+    /// The source's own record of moves, if it is an Engram.
+    pub(crate) state: Mutex<Option<FollowState>>,
     /// If set, the next transaction fails at once, but takes effect after this time.
     pub(crate) next_txn_delay: Mutex<Option<Duration>>,
     /// Whether another client sends the next transaction first.
     pub(crate) is_next_txn_overtaken: Mutex<bool>,
     /// If set, the next call fails with this error.
     pub(crate) next_error: Mutex<Option<Status>>,
-    /// The time that a call takes. Every 40th transaction is overtaken by the next ones.
+    /// The time that a call takes.
     pub(crate) round_trip: Mutex<Duration>,
+    /// Each transaction takes up to this many milliseconds more, so that others overtake it.
+    pub(crate) jitter_ms: AtomicU64,
     pub(crate) has_v2_keys: AtomicBool,
     /// The members that were called, with the methods.
     pub(crate) calls: Mutex<Vec<(usize, String)>>,
@@ -141,10 +152,12 @@ impl MockSource {
             conditions,
             damage: Mutex::new(intact),
             alarms: Mutex::default(),
+            state: Mutex::default(),
             next_txn_delay: Mutex::default(),
             is_next_txn_overtaken: Mutex::default(),
             next_error: Mutex::default(),
             round_trip: Mutex::default(),
+            jitter_ms: 0.into(),
             has_v2_keys: false.into(),
             calls: Mutex::default(),
             transactions: 0.into(),
@@ -158,14 +171,18 @@ impl MockSource {
     /// Carries a call to a member, and its response back. The call cannot be taken back.
     async fn carry(self: Arc<Self>, at: usize, call: http::Request<Body>) -> http::Response<Body> {
         let (round_trip, method) = (*self.round_trip.lock(), call.uri().path().to_owned());
-        let is_late = method.ends_with("/Txn")
-            && self.transactions.fetch_add(1, Ordering::Relaxed) % 40 == 39;
+        let mut jitter_ms = 0;
+        if method.ends_with("/Txn") {
+            let number = self.transactions.fetch_add(1, Ordering::Relaxed);
+            let scattered = BuildHasherDefault::<DefaultHasher>::new().hash_one(number);
+            jitter_ms = scattered % (self.jitter_ms.load(Ordering::Relaxed) + 1);
+        }
         self.calls.lock().push((at, method));
         if round_trip.is_zero() {
             return self.serve(at, call).await;
         }
         let response = tokio::spawn(async move {
-            pass(round_trip / 2 + Duration::from_millis(2) * u32::from(is_late)).await;
+            pass(round_trip / 2 + Duration::from_millis(jitter_ms)).await;
             let response = self.serve(at, call).await;
             pass(round_trip / 2).await;
             response
@@ -177,7 +194,8 @@ impl MockSource {
         self: &Arc<Self>,
         at: usize,
         txn: pb::TxnRequest,
-    ) -> tonic::Result<pb::TxnResponse> {
+    ) -> tonic::Result<proto::spliced::TxnResponse> {
+        store::validate::check_txn(&txn, 128).expect("etcd accepts it by default");
         let delay = self.next_txn_delay.lock().take();
         if let Some(delay) = delay {
             let source = Arc::clone(self);
@@ -191,11 +209,30 @@ impl MockSource {
             self.serve_txn(at, txn.clone())?;
         }
         let member = &self.members[at];
-        let before = member.reader().revision().0;
-        member.apply(Request::Txn(txn)).expect("the store accepts writes");
+        let Ok(Response::Txn(response)) = member.execute(Request::Txn(txn)) else {
+            panic!("the store rejects the transaction");
+        };
         let revision = member.reader().revision().0;
         let header = Some(pb::ResponseHeader { revision, ..Default::default() });
-        Ok(pb::TxnResponse { header, succeeded: revision > before, responses: Vec::new() })
+        Ok(proto::spliced::TxnResponse { header, ..response })
+    }
+
+    fn serve_follow(&self, request: FollowRequest) -> tonic::Result<FollowResponse> {
+        let mut state = self.state.lock();
+        let state = state.as_mut().ok_or_else(|| Status::unimplemented("unknown service"))?;
+        if request.action() == Action::SetSuccessor {
+            state.successor_id = request.successor_id;
+        }
+        let state = Some(state.clone());
+        Ok(FollowResponse { state, records_successor: true, ..Default::default() })
+    }
+
+    fn serve_alarm(&self, request: pb::AlarmRequest) -> Vec<pb::AlarmMember> {
+        let named = pb::AlarmMember { member_id: request.member_id, alarm: request.alarm };
+        let mut alarms = self.alarms.lock();
+        alarms.retain(|alarm| *alarm != named);
+        alarms.extend((request.action() == AlarmAction::Activate).then_some(named));
+        alarms.clone()
     }
 
     async fn serve(self: &Arc<Self>, at: usize, call: http::Request<Body>) -> http::Response<Body> {
@@ -239,7 +276,7 @@ impl MockSource {
                 };
                 respond_with(call, compact).await
             }
-            "/engram.admin.Admin/Follow" => Status::unimplemented("unknown service").into_http(),
+            "/engram.admin.Admin/Follow" => respond_with(call, |it| self.serve_follow(it)).await,
             "Maintenance/HashKV" => {
                 let own = reader.hash_kv(Revision(0)).expect("memory works");
                 let (compact_revision, hash_revision) =
@@ -249,8 +286,8 @@ impl MockSource {
                     .await
             }
             "Maintenance/Alarm" => {
-                let alarms = self.alarms.lock().clone();
-                respond(call, pb::AlarmResponse { header, alarms }).await
+                let serve = |it| Ok(pb::AlarmResponse { header, alarms: self.serve_alarm(it) });
+                respond_with(call, serve).await
             }
             "Cluster/MemberList" => {
                 let voter =
