@@ -123,7 +123,7 @@ impl Follower {
         let (own_id, is_primary) = (self.settings.cluster_id, !period.phase().copies_source());
         let theirs = status.state.unwrap_or_default();
         // A cluster that was created again has the ID of the successor, but has never switched.
-        let is_successor = theirs.successor_id == own_id && period.epoch > 0;
+        let is_successor = theirs.successor_id == own_id && (period.epoch > 0 || is_primary);
         let has_other_successor = theirs.successor_id != 0 && !is_successor;
         if is_primary && (has_other_successor || theirs.phase().copies_source()) {
             let alarm = "the source has another successor, or follows a cluster itself";
@@ -140,6 +140,10 @@ impl Follower {
             // A forced promotion has raised the source's revision.
             if is_primary && status.revision > self.revision() {
                 return Err(foreign_write(status.revision));
+            }
+            // With an alarm, no link verifies the history, and the source may serve clients again.
+            if is_primary && !period.alarm.is_empty() {
+                return reject("the source does not know this cluster as its successor");
             }
             let (action, sequence) = (Action::SetSuccessor.into(), theirs.sequence);
             let request = FollowRequest { action, force: false, successor_id, sequence };

@@ -82,27 +82,31 @@ impl Follower {
         if let Some(alarm) = self.reader.alarms().first() {
             return reject(format!("this cluster has a {} alarm", alarm.alarm().as_str_name()));
         }
-        let link = self.check_equal(state).await?;
-        self.copy_leases(&link, state, true).await?;
-        let obstacles = self.find_obstacles(&link).await?;
+        let link = &self.check_equal(state).await?;
+        self.copy_leases(link, state, true).await?;
+        let obstacles = self.find_obstacles(link).await?;
         if !force && !obstacles.is_empty() {
             return reject(format!("{}. To switch anyway, add --force", obstacles.join("; ")));
         }
         self.approach().await?;
         // A lease that ran out under the fence would end in the source alone.
-        LeaseRenewer::default().renew(&link).await?;
+        LeaseRenewer::default().renew(link).await?;
         let held = self.hold_writes(state, Phase::Switching, |held| async move {
-            self.raise_fence(&link, &held).await?;
+            self.raise_fence(link, &held).await?;
+            // Order: of two standbys that switch at once, at least one finds the other's fence.
+            self.settle_source(link, &held).await?;
             let last = link.header().await?.revision;
             self.until(|| self.revision() >= last).await;
-            self.copy_leases(&link, &held, false).await?;
+            self.copy_leases(link, &held, false).await?;
             self.advance(&held, |next| {
                 next.set_phase(Phase::Primary);
                 next.keeps_fence = true;
             })
             .await
         });
-        Ok((held.await?, obstacles))
+        let pause_us = held.await?;
+        self.announce_switch(link, Phase::Primary).await;
+        Ok((pause_us, obstacles))
     }
 
     async fn switch_back(&self) -> Result<u64> {
@@ -124,6 +128,7 @@ impl Follower {
             drop(self.advance(&state, |_| ()).await);
         }
         let link = &link?;
+        check_no_alarm(&state)?;
         let held = self.hold_writes(&state, Phase::Returning, |held| async move {
             self.wait_for_replay(self.revision()).await?;
             link.header().await?;
@@ -135,12 +140,17 @@ impl Follower {
             })
             .await
         });
-        let (pause_us, state) = (held.await?, self.state());
-        // If this fails, the leader repeats it.
-        if state.phase() == Phase::Following {
+        let pause_us = held.await?;
+        self.announce_switch(link, Phase::Following).await;
+        Ok(pause_us)
+    }
+
+    /// Gives the source its new role. If this fails, the leader repeats it.
+    async fn announce_switch(&self, link: &StoreLink, phase: Phase) {
+        let state = self.state();
+        if state.phase() == phase {
             drop(self.settle_source(link, &state).await);
         }
-        Ok(pause_us)
     }
 
     /// Waits until the fence of a recent switch may be lifted.
@@ -210,6 +220,13 @@ impl Follower {
         }
         let fence = async {
             let (link, _) = self.current_link().await?;
+            let theirs = link.follow_status().await?.and_then(|it| it.state).unwrap_or_default();
+            if theirs.phase().copies_source()
+                || theirs.promoted_revision > self.revision()
+                || ![0, self.settings.cluster_id].contains(&theirs.successor_id)
+            {
+                return reject("it was promoted, has another successor, or is a standby");
+            }
             if self.fence_disables_auth(&link).await? {
                 return reject("a fence would let anyone change the users of etcd 3.4 or 3.5");
             }

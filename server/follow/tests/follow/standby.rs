@@ -98,6 +98,13 @@ impl Standby {
         self.follower.command(request, 0).await.map(drop).map_err(|error| error.to_string())
     }
 
+    /// Raises the alarm, as another member would.
+    pub(crate) fn raise_alarm(&self) {
+        let state = self.state();
+        let next = FollowState { sequence: state.sequence + 1, alarm: "diverged".into(), ..state };
+        self.store.apply(Request::Follow(next)).expect("the state is current");
+    }
+
     pub(crate) fn state(&self) -> FollowState {
         self.store.reader().follow_state()
     }
