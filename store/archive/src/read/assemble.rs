@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::archive::Position;
 
 use super::folder::Folder;
+use super::target::Target;
 use super::timeline::{Timeline, TimelinePart};
 use crate::error::{Result, ignore_damage};
 use crate::format::is_same_state;
@@ -80,7 +81,26 @@ impl Assembly<'_> {
                 None => all.push(Timeline { leftovers, ..timeline }),
             }
         }
+        for at in 0..all.len() {
+            all[at].lost_parent = self.find_lost_parent(&all[at], &all);
+        }
         Ok(all)
+    }
+
+    /// Returns the missing folder between a timeline and an earlier part of it, with that part's
+    /// end. The parts stay apart, because the earlier one may end with the writes of a copied disk.
+    fn find_lost_parent(&self, later: &Timeline, all: &[Timeline]) -> Option<(String, Position)> {
+        let first = later.parts.iter().map(|it| &it.folder).min_by_key(|it| &it.name)?;
+        let parent = &first.head.as_ref()?.parent;
+        let is_lost = !parent.is_empty()
+            && self.find_parent(first).is_none()
+            && first.start.index >= later.head.pruned_index;
+        let earlier = all.iter().find(|it| {
+            it.name == later.name
+                && it.end.index < first.start.index
+                && it.has_snapshot_for(Target::Latest)
+        });
+        earlier.filter(|_| is_lost).map(|it| (parent.clone(), it.end))
     }
 
     fn add_with_ancestors(&self, members: &mut Members, at: usize) {
@@ -179,7 +199,11 @@ impl Assembly<'_> {
 /// Returns whether a timeline is only the rest of another's pruned folder, as a late request
 /// leaves.
 fn is_debris_of(timeline: &Timeline, other: &Timeline) -> bool {
-    timeline.name == other.name
+    let store = |it: &Timeline| (it.head.cluster_id, it.head.origin_ms);
+    // A former leader can continue the earlier timeline beyond a gap of the next leader.
+    let has_closed_gap =
+        store(timeline) == store(other) && timeline.start().is_some() && !timeline.precedes(other);
+    (timeline.name == other.name || has_closed_gap)
         && timeline.end.index < other.head.pruned_index
         && timeline.snapshots.iter().all(|it| it.checksum.is_none() || it.bytes.is_none())
 }

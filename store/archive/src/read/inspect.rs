@@ -65,6 +65,9 @@ impl Archive {
                 found.check(Folder::read_head(&self.storage, name))?;
             }
         }
+        if let Some((folder, last)) = &timeline.lost_parent {
+            found.damage.push(ArchiveError::missing(folder).with_last_point(*last));
+        }
         if timeline.expects_keys() && !timeline.last_folder().has_keys {
             found.damage.push(ArchiveError::missing(&timeline.last_folder().name.join(KEYS)));
         } else if verifies && !self.keys.public().is_empty() {

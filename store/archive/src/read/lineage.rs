@@ -72,6 +72,9 @@ impl Timeline {
         name: Option<&str>,
         target: Target,
     ) -> Result<&'a Self> {
+        if name.is_none() {
+            all.iter().try_for_each(|it| it.check_parent(all, target))?;
+        }
         let best = Self::choose(all, name, target)?;
         if name.is_some() || !matches!(target, Target::Latest | Target::Time(_)) {
             return Ok(best);
@@ -81,7 +84,9 @@ impl Timeline {
             Some(_) => it.has_begun_at(target) && it.end.revision > first,
             None => {
                 let began = Position { time_ms: it.head.began_ms, ..Position::default() };
-                target.includes(began) && it.end.revision > best.end.revision
+                // A change of users or limits raises no revision.
+                let has_changes = best.precedes(it) && !it.changes.files().is_empty();
+                target.includes(began) && (it.end.revision > best.end.revision || has_changes)
             }
         };
         let Some(ahead) = all.iter().filter(|it| it.name != best.name).rfind(is_ahead) else {
@@ -100,6 +105,17 @@ impl Timeline {
         }))
     }
 
+    /// Rejects a target that needs the missing folder before this timeline.
+    fn check_parent(&self, all: &[Self], target: Target) -> Result<()> {
+        let Some((folder, last)) = &self.lost_parent else { return Ok(()) };
+        let mut later = all.iter().filter(|it| it.end != *last && !it.precedes(self));
+        let is_before = !target.includes(*last) || target.is_reached_at(*last);
+        match is_before || later.any(|it| it.has_snapshot_for(target)) {
+            true => Ok(()),
+            false => Err(ArchiveError::missing(folder).with_last_point(*last)),
+        }
+    }
+
     /// Chooses the timeline that has a target. `name` can also be that of one of its folders.
     ///
     /// *Errors*: no timeline has the target, or several do.
@@ -115,7 +131,9 @@ impl Timeline {
         if matches!(target, Target::Time(time_ms) if is_in_future(time_ms)) {
             return reject(format!("{target} is in the future"));
         }
-        let begun = || named.iter().copied().filter(|it| it.has_begun_at(target));
+        // After a missing folder, a head can name a snapshot of the part before that folder.
+        let is_usable = |it: &Self| it.lost_parent.is_none() || it.has_snapshot_for(target);
+        let begun = || named.iter().copied().filter(|it| it.has_begun_at(target) && is_usable(it));
         let best = match target {
             Target::Latest | Target::Time(_) => begun().next_back(),
             Target::Revision(revision) | Target::Exact(_, revision) => {
@@ -139,9 +157,12 @@ impl Timeline {
         let names = format!("the timelines {} and {}", self.name, best.name);
         let has_target = match target {
             Target::Latest | Target::Time(_) if !self.precedes(best) => {
-                return Some(format!(
-                    "the stores of {names} ran at the same time, as in a trial restore"
-                ));
+                return Some(match best.lost_parent.as_ref().filter(|it| it.1 == self.end) {
+                    Some((folder, _)) => format!("{folder} is missing between {names}"),
+                    None => {
+                        format!("the stores of {names} ran at the same time, as in a trial restore")
+                    }
+                });
             }
             Target::Latest => false,
             // Either clock was wrong, unless the time of the earlier timeline has still not come.

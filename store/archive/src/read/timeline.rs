@@ -6,6 +6,7 @@ use proto::archive::{Position, TimelineHead};
 
 use super::folder::Folder;
 use super::format1;
+use super::target::Target;
 use crate::error::{ArchiveError, Result};
 use crate::format::{CHANGES, ChangesFile, FolderName, SnapshotFile, format_position};
 use crate::storage::Storage;
@@ -23,6 +24,8 @@ pub struct Timeline {
     pub(crate) parts: Vec<TimelinePart>,
     /// The folders that add nothing to the timeline, and are only pruned with it.
     pub(crate) leftovers: Vec<Folder>,
+    /// The missing folder that the first folder continues, and the last point before it.
+    pub(crate) lost_parent: Option<(String, Position)>,
     /// Both lists are sorted by index. The snapshots include those whose files are missing.
     pub(crate) snapshots: Vec<SnapshotFile>,
     pub(crate) changes: ChangesIndex,
@@ -66,7 +69,16 @@ impl Timeline {
             head.origin_ms = head.began_ms;
         }
         let changes = ChangesIndex::new(changes);
-        Ok(Self { name, head, end, parts, leftovers: Vec::new(), snapshots, changes })
+        Ok(Self {
+            name,
+            head,
+            end,
+            parts,
+            leftovers: Vec::new(),
+            lost_parent: None,
+            snapshots,
+            changes,
+        })
     }
 
     /// Lists the same folders again, with the batches that start at `index_min` or later. A writer
@@ -109,6 +121,11 @@ impl Timeline {
     /// Returns the position of the first snapshot.
     pub(crate) fn start(&self) -> Option<Position> {
         self.snapshots.first().map(|it| it.position)
+    }
+
+    /// Returns whether the file of a snapshot exists that is not after a target.
+    pub(super) fn has_snapshot_for(&self, target: Target) -> bool {
+        self.snapshots.iter().any(|it| it.bytes.is_some() && target.includes(it.position))
     }
 
     /// Returns the time up to which the timeline is known to have every change.

@@ -139,7 +139,9 @@ impl Resumption<'_> {
 /// Returns the first head of a folder that continues another at its end.
 fn continue_folder(parent: &Folder, head: TimelineHead) -> TimelineHead {
     let uptime_ms = count_uptime(parent, &head);
-    start_after(&parent.name, TimelineHead { end: Some(parent.end), uptime_ms, ..head })
+    // The head may have confirmed an earlier end.
+    let head = TimelineHead { end: Some(parent.end), confirmed_ms: 0, uptime_ms, ..head };
+    start_after(&parent.name, head)
 }
 
 /// Turns the last head of a folder into the first head of the next.
@@ -209,11 +211,20 @@ fn record_other_store(other: &Timeline, seen_uptime_ms: u64) -> Predecessor {
 pub(super) const HANDOVER: Duration = Duration::from_secs(15);
 
 /// Records the timelines of the same `engram cluster` again, after its former servers have stopped.
-pub(super) fn record_handover(head: &mut TimelineHead, all: &[Timeline], uptime_ms: u64) {
+/// This server may have been down meanwhile, so their own uptime must show that they stopped soon.
+pub(super) fn record_handover(
+    head: &mut TimelineHead,
+    all: &[Timeline],
+    uptime_ms: u64,
+    head_interval: Duration,
+) {
+    let overlap_max = HANDOVER + head_interval;
     let related = all.iter().filter(|it| it.head.owner == head.owner);
     for seen in related.map(|it| record_other_store(it, uptime_ms)) {
         let mut others = head.predecessors.iter_mut().filter(|it| !it.is_same_store);
-        if let Some(known) = others.find(|it| it.timeline == seen.timeline) {
+        if let Some(known) = others.find(|it| it.timeline == seen.timeline)
+            && Duration::from_millis(seen.uptime_ms.saturating_sub(known.uptime_ms)) <= overlap_max
+        {
             *known = Predecessor { index_max: known.index_max.max(seen.index_max), ..seen };
         }
     }

@@ -140,7 +140,9 @@ impl UpkeepStep<'_> {
             if !session.head.owner.is_empty() {
                 let all = list_timelines(self.shared.storage()?, None)?;
                 let uptime_ms = session.uptime_ms(self.shared.now());
-                self.shared.update_head(&session.id, |head| record_handover(head, &all, uptime_ms));
+                self.shared.update_head(&session.id, |head| {
+                    record_handover(head, &all, uptime_ms, self.shared.head_interval());
+                });
             }
             self.upkeep.awaits_handover = false;
         }

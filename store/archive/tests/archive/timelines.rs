@@ -52,6 +52,28 @@ fn a_late_upload_of_a_former_leader_is_part_of_the_timeline_unless_its_history_d
 }
 
 #[test]
+fn a_former_leader_that_closes_a_gap_leaves_no_rival_timeline_after_the_pruning() {
+    for fault in [BucketFault::Failed, BucketFault::Late] {
+        let world = World::default();
+        let [old, new] = [(); 2].map(|()| world.create_store());
+        stop(world.start(&old, settings()));
+        let (bucket, is_broken) = break_writes(&world, fault);
+        is_broken.store(true, Ordering::Relaxed);
+        let former = world.create_writer(&old, settings(), bucket);
+        world.step(&former, SECOND);
+        new.lose_changes();
+        let writer = world.start(&new, settings());
+        world.archive(&new, &writer, "a");
+        ["lost", "gap", "a"].iter().for_each(|value| _ = old.put(value.as_bytes()));
+        is_broken.store(false, Ordering::Relaxed);
+        stop(former);
+        world.archive_every((&new, &writer), DAY, 10);
+        while world.bucket.deliver_late(0) {}
+        assert_eq!(world.restore(Target::Latest), "filler");
+    }
+}
+
+#[test]
 fn two_copies_of_one_store_are_never_mixed_even_if_one_has_merged_its_files() {
     let world = World::default();
     let [original, copy] = [(); 2].map(|()| world.create_store());
@@ -219,6 +241,86 @@ fn servers_that_stop_seconds_after_a_restore_do_not_make_it_a_trial() {
         assert_eq!(Timeline::choose_to_restore(&all, None, Target::Latest).is_err(), is_trial);
         assert_eq!(all[0].list_successors(&all).is_empty(), is_trial);
     }
+}
+
+#[test]
+fn a_trial_that_is_started_again_after_the_original_has_died_stays_a_trial() {
+    let world = World::default();
+    let [original, trial] = [(); 2].map(|()| world.create_store());
+    [&original, &trial].iter().for_each(|store| *store.keys.lock() = Some("keys"));
+    let writer = world.start(&original, settings());
+    trial.raise_revision();
+    stop(world.start(&trial, settings()));
+    let points = world.archive_every((&original, &writer), DAY, 2);
+    stop(writer);
+    world.archive_every((&trial, &world.start(&trial, settings())), DAY, 10);
+    assert_has(world.restore(Target::Latest), "as in a trial");
+    assert_eq!(world.restore(Target::Revision(points[1].revision)), "filler");
+}
+
+#[test]
+fn a_busier_copy_of_the_store_does_not_hide_the_next_timeline_of_the_original() {
+    let world = World::default();
+    let [original, copy] = [(); 2].map(|()| world.create_store());
+    let writer = world.start(&original, settings());
+    copy.lose_changes();
+    let copys = world.start(&copy, settings());
+    world.archive_every((&original, &writer), MINUTE, 3);
+    world.archive_every((&copy, &copys), DAY, 20);
+    original.lose_changes();
+    let last = world.archive(&original, &writer, "precious");
+    assert_eq!(world.restore(Target::Revision(last.revision)), "precious");
+}
+
+#[test]
+fn a_missing_folder_is_reported_with_the_last_point_before_it() {
+    for (days, latest) in [(0, "can be restored is revision 2"), (1, "is missing between")] {
+        let world = World::default();
+        let store = world.create_store();
+        let points = [("a", 0), ("b", 0), ("c", days)].map(|(value, days)| {
+            let writer = world.start(&store, settings());
+            let point = world.archive(&store, &writer, value);
+            world.archive_every((&store, &writer), DAY, days);
+            stop(writer);
+            point
+        });
+        world.list_files(".000002-").iter().for_each(|path| world.bucket.replace(path, None));
+        for target in [Target::Time(points[1].time_ms), Target::Revision(points[2].revision)] {
+            assert_has(world.restore(target), "can be restored is revision 2");
+        }
+        assert_has(world.restore(Target::Latest), latest);
+        assert_has(world.list_damage().concat(), ".000002-");
+        let name = world.timelines().remove(0).name;
+        assert_eq!(restore(&world.open(), Some(&name), Target::Latest), "a");
+        assert_eq!(world.restore(Target::Revision(2)), "a");
+    }
+}
+
+#[test]
+fn a_timeline_without_a_snapshot_is_named_even_if_its_changes_raise_no_revision() {
+    let world = World::default();
+    let store = world.create_store();
+    let writer = world.start(&store, settings());
+    store.can_snapshot.store(false, Ordering::Relaxed);
+    store.bump_revision(-1);
+    store.buffer.reset(store.position());
+    world.step(&writer, SECOND);
+    store.bump_revision(-1);
+    world.step(&writer, SECOND);
+    assert_has(world.restore(Target::Latest), "has no snapshot");
+}
+
+#[test]
+fn a_new_writer_does_not_confirm_the_end_with_a_time_of_its_predecessor() {
+    let world = World::default();
+    let store = world.create_store();
+    let writer = world.start(&store, settings());
+    store.set_clock_error(DAY_MS);
+    world.step(&writer, MINUTE);
+    store.set_clock_error(0);
+    world.archive(&store, &writer, "a");
+    world.start(&store, settings());
+    assert!(world.timelines()[0].complete_until_ms() <= world.now_ms());
 }
 
 #[test]
