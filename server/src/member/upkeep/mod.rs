@@ -125,11 +125,12 @@ async fn lead(member: &Member) {
     loop {
         // The observations start again with each term, so a new leader never acts at once.
         member.upkeep.silent_since.lock().clear();
-        let (mut seen, mut placement) = (((0, false), Instant::now()), LeaderPlacement::default());
+        let mut clock = voters::RepairClock::default();
+        let mut placement = LeaderPlacement::default();
         let (leadership, mut logged_cause) = (member.leadership(), None);
         ticks.tick().await;
         while leadership.is_leader && member.leadership() == leadership {
-            let cause = voters::restore(member, &mut seen).await.err().map(|it| it.to_string());
+            let cause = voters::restore(member, &mut clock).await.err().map(|it| it.to_string());
             if cause.is_some() && cause != logged_cause {
                 tracing::info!(cause, "automatic repairs have to wait");
             }

@@ -23,6 +23,7 @@ const REPAIR_ELECTIONS_MAX: u32 = 1800;
 const ABANDON_ELECTIONS: u32 = 60;
 
 pub(super) const REMOVED: &str = "an operator has removed the member";
+const RETURNED_LATE: &str = "the member responds again, but the spare votes already";
 
 /// The leader's next action.
 #[derive(Debug, PartialEq)]
@@ -61,8 +62,9 @@ impl RepairView {
             _ if age > limit => {
                 return end(State::Failed, &format!("it did not finish within {limit:?}"));
             }
-            (Some(old), _) if repair.uses_spare && !self.silent.contains_key(&old.id.0) => {
-                return cancel("the member responds again");
+            (Some(old), new) if repair.uses_spare && !self.silent.contains_key(&old.id.0) => {
+                let is_late = new.is_some_and(|it| !it.is_learner);
+                return cancel(if is_late { RETURNED_LATE } else { "the member responds again" });
             }
             (Some(old), new) => {
                 self.witnesses(old.id.0)?;
@@ -93,14 +95,15 @@ impl RepairView {
         let Some((old_id, limit)) = self.dead_after.and_then(find_dead) else {
             return Ok(VoterStep::Wait);
         };
+        let reason = format!("the member has not responded for {limit:?}");
         // The voter has died again after it had canceled its replacement by a spare that votes now.
         let voters =
             Vec::from_iter(self.members.iter().filter(|it| !it.is_learner).map(|it| it.id.0));
         if let Some(last) = self.latest.as_ref().filter(|it| it.uses_spare && it.old_id == old_id)
-            && (last.state() == State::Canceled && last.reason != REMOVED)
+            && (last.state() == State::Canceled && last.reason == RETURNED_LATE)
             && (voters.contains(&last.new_id) && voters.len() % 2 == 0)
         {
-            let repair = Repair { witnesses: self.witnesses(old_id)?, ..last.clone() };
+            let repair = Repair { witnesses: self.witnesses(old_id)?, reason, ..last.clone() };
             return Ok(VoterStep::Record(repair, State::Running));
         }
         let is_ready = |id| self.spares.contains(&id) && self.sound.contains(&id);
@@ -114,7 +117,7 @@ impl RepairView {
             peer_urls: spare.peer_urls.clone(),
             uses_spare: true,
             witnesses: self.witnesses(old_id)?,
-            reason: format!("the member has not responded for {limit:?}"),
+            reason,
             ..Repair::default()
         };
         Ok(VoterStep::Record(repair, State::Running))
@@ -265,11 +268,18 @@ mod tests {
             ("v v - s", "canceled"),
         ];
         check(&record(State::Running, true), 0, &table);
-        check(
-            &record(State::Canceled, true),
-            0,
-            &[("v v v10 v", "4 for 3"), ("v v v10 v v", "blocked")],
-        );
+    }
+
+    #[test]
+    fn canceled_replacement_is_resumed_only_if_it_has_promoted_the_spare_itself() {
+        let cancel =
+            |members| match view(members, record(State::Running, true)).next_step(Duration::ZERO) {
+                Ok(VoterStep::Record(it, state)) => Some(Repair { state: state.into(), ..it }),
+                other => panic!("{other:?}"),
+            };
+        check(&cancel("v v v v"), 0, &[("v v v10 v s", "4 for 3"), ("v v v10 v v", "blocked")]);
+        check(&cancel("v v v s"), 0, &[("v v v10 v s", "5 for 3")]);
+        check(&cancel("v v v0 s!"), 0, &[("v v v10 v s", "5 for 3")]);
     }
 
     #[test]

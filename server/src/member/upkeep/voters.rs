@@ -3,6 +3,8 @@
 //! Invariant: each step is one entry of the log and follows from a new view, so it may be
 //! cancelled, repeated or left to the next leader.
 
+use std::time::Duration;
+
 use proto::admin::Repair;
 use proto::admin::repair::State;
 use proto::etcdserverpb::alarm_request::AlarmAction;
@@ -19,13 +21,33 @@ use super::voter_plan::{REMOVED, VoterStep};
 use crate::member::Member;
 use crate::member::error::ServeError;
 
-/// Takes all steps that are possible now. `seen` holds the sequence number of the latest record,
-/// whether its member seemed dead, and the time since which both hold. A member that returns thus
-/// has the full time for its repair.
-pub(super) async fn restore(
-    leader: &Member,
-    seen: &mut ((u64, bool), Instant),
-) -> Result<(), ServeError> {
+/// The time for which this leader has waited for the latest repair.
+#[derive(Default)]
+pub(super) struct RepairClock {
+    sequence: u64,
+    since: Option<Instant>,
+    has_died: bool,
+    has_returned: bool,
+}
+
+impl RepairClock {
+    /// Returns the age of a record. The clock starts again when the member first seems dead, and
+    /// when it first returns, but not later, so that a member that keeps crashing ends its repair.
+    fn measure(&mut self, sequence: u64, seems_dead: bool, now: Instant) -> Duration {
+        if sequence != self.sequence {
+            *self = Self { sequence, ..Self::default() };
+        }
+        if seems_dead != self.has_died && !self.has_returned {
+            self.has_returned = self.has_died;
+            self.has_died = true;
+            self.since = None;
+        }
+        now - *self.since.get_or_insert(now)
+    }
+}
+
+/// Takes all steps that are possible now.
+pub(super) async fn restore(leader: &Member, clock: &mut RepairClock) -> Result<(), ServeError> {
     let (settings, longest) = (leader.config.upkeep, measure_silence(leader).into_values().max());
     if settings.auto_repair || settings.replace_dead_after.is_some() {
         // Once a member is dead, its release cannot be checked any more.
@@ -35,14 +57,12 @@ pub(super) async fn restore(
     // A view costs a call to every member, so a healthy cluster needs none.
     while has_dead || running_repair(leader).is_some() {
         let view = observe(leader).await?;
+        let mut age = Duration::ZERO;
         if let Some(latest) = &view.latest {
-            let now = (latest.sequence, view.is_abandoned());
-            if now != seen.0 {
-                *seen = (now, Instant::now());
-            }
+            age = clock.measure(latest.sequence, view.is_abandoned(), Instant::now());
             clear_alarms(leader, latest.old_id).await?;
         }
-        match view.next_step(seen.1.elapsed())? {
+        match view.next_step(age)? {
             VoterStep::Wait => break,
             VoterStep::Record(repair, state) => return record(leader, repair, state).await,
             VoterStep::Change(change) => {
@@ -77,4 +97,22 @@ async fn clear_alarms(leader: &Member, id: u64) -> Result<(), ServeError> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn member_that_keeps_crashing_restarts_the_clock_of_its_repair_only_twice() {
+        let mut clock = RepairClock::default();
+        let mut now = Instant::now();
+        let mut measure = |sequence, seems_dead| {
+            now += Duration::from_secs(1);
+            clock.measure(sequence, seems_dead, now).as_secs()
+        };
+        let ages = [false, false, true, true, false, true, false, true].map(|it| measure(1, it));
+        assert_eq!(ages, [0, 1, 0, 1, 0, 1, 2, 3]);
+        assert_eq!(measure(2, true), 0);
+    }
 }
