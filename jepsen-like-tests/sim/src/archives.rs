@@ -126,9 +126,20 @@ impl ArchiveDriver {
             self.step_writers().await;
             latest = self.check_latest(index);
         }
+        if latest.is_err() {
+            self.trace_files();
+        }
         world.check("the archive does not recover", latest);
         for _ in 0..5 {
             world.check("the archive", self.check_random_points());
+        }
+    }
+
+    fn trace_files(&self) {
+        let world = &self.cluster.world;
+        world.note(format_args!("the archive has {:#?}", self.bucket.files().keys()));
+        for Timeline { name, end, head, .. } in self.open().timelines().unwrap_or_default() {
+            world.note(format_args!("{name} ends at {end:?}: {head:?}"));
         }
     }
 

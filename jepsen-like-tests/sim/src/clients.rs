@@ -25,6 +25,7 @@ use parking_lot::Mutex;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::response_op::Response;
 use tokio::sync::watch as channel;
+use tokio::task::JoinHandle;
 
 use crate::cluster::{ROOT, SimCluster, SimProcess, WORKER};
 use crate::features::Feature;
@@ -40,6 +41,8 @@ const LOCKERS: usize = 5;
 /// The number of clients that stay out of the searched history, whose cost grows exponentially with
 /// its clients. They keep the cluster busy while others wait for a faulty member.
 const EXTRA_KEY_CLIENTS: usize = 8;
+/// The numbers of the extra clients that call the source.
+const DIRECT_KEY_CLIENTS: [usize; 3] = [100, 101, 102];
 
 /// The state shared by the clients of a run.
 pub(crate) struct SimLoad {
@@ -98,10 +101,36 @@ impl SimLoad {
         if has(Feature::RateLimits) {
             clients.push(tokio::spawn(limits::run(load(), connect("limiter", ROOT))));
         }
+        clients.extend(self.start_at_source(&plan));
         for client in clients {
             // A client's panic has already been reported.
             drop(client.await);
         }
+    }
+
+    /// Starts the clients that nobody has moved. They share keys and the lock with the others, and
+    /// their models use the source's ledger.
+    fn start_at_source(self: &Arc<Self>, plan: &SimPlan) -> Vec<JoinHandle<()>> {
+        let Some(source) = self.cluster.fenced_source() else { return Vec::new() };
+        let has = |feature| source.world.has(feature);
+        let connect = |name: &str, user| RpcClient::new(source, &format!("direct {name}"), user);
+        let load = || Arc::clone(self);
+        let mut clients = Vec::new();
+        for number in DIRECT_KEY_CLIENTS {
+            let rpc = connect(&format!("c{number}"), WORKER);
+            clients.push(tokio::spawn(KeyClient::new(self, rpc, number).work(plan.clone())));
+        }
+        if has(Feature::Locks) {
+            clients.push(tokio::spawn(locks::compete(load(), connect("locker", WORKER))));
+            clients.push(tokio::spawn(locks::observe(load(), connect("elector", WORKER))));
+        }
+        if has(Feature::WatchStreams) {
+            clients.push(tokio::spawn(watch_streams::run(load(), connect("streams", WORKER))));
+        }
+        if has(Feature::Inspections) {
+            clients.push(tokio::spawn(inspector::run(load(), connect("inspector", ROOT))));
+        }
+        clients
     }
 
     pub(crate) fn enter(&self, phase: LoadPhase) {

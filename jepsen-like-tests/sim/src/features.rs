@@ -51,6 +51,8 @@ pub enum Feature {
     LostResponses,
     /// A lane is held in one direction, and releases one message at a time.
     HeldLanes,
+    /// Followers need a snapshot while their clients wait.
+    Stragglers,
     /// Leaders hand over their leadership.
     Transfers,
     /// The leadership moves every second, while writes are pending and tasks are slow.
@@ -97,7 +99,7 @@ impl Feature {
         match self {
             Self::Moves => 80,
             Self::Standbys => 120,
-            Self::Spares | Self::RateLimits => 200,
+            Self::Spares | Self::RateLimits | Self::Stragglers => 200,
             Self::Archives | Self::Alarms | Self::FullDisks | Self::Churn => 250,
             Self::StoppedClocks | Self::DamagedDisks | Self::Updates => 300,
             Self::Users | Self::Pauses => 350,

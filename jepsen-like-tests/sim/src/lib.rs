@@ -67,6 +67,7 @@ mod space_alarms;
 mod stalls;
 mod standby;
 mod state;
+mod stragglers;
 mod trace;
 mod trial;
 mod triggers;

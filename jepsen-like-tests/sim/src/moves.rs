@@ -20,7 +20,7 @@ use crate::random::Dice;
 use crate::rare::RareState;
 use crate::stalls::pass_before;
 use crate::verdict::{LIVENESS_TIMEOUT, eventually, write_through};
-use crate::{clock, repair, requests};
+use crate::{clock, repair};
 
 /// Lets the cluster copy its source at once, if the run needs users or members before its faults.
 /// In other runs, the faults strike the first copy.
@@ -60,32 +60,16 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         loop {
             let action = *dice.pick(&[Action::Switch, Action::SwitchBack]);
             drop(tokio::join!(request(cluster, action, &mut dice), interrupt_switch(cluster)));
+            // Some roles must outlast the fence.
+            if dice.chance(300) {
+                clock::pass(dice.millis(2_000, 10_000)).await;
+            }
         }
     });
     let end = Instant::now() + plan.chaos;
-    let _ = tokio::join!(
-        faults,
-        switches,
-        write_directly(source, end),
-        cut_members(cluster, source, end)
-    );
+    let _ = tokio::join!(faults, switches, cut_members(cluster, source, end));
     source.lost_per_mille.store(0, Ordering::Relaxed);
     cluster.network.restore_all_links();
-}
-
-/// Writes to the source like a client that was not moved. Only an Engram can reject these writes
-/// after a switch.
-async fn write_directly(source: &SimSource, end: Instant) {
-    let (cluster, mut dice) = (&source.cluster, source.cluster.world.dice("direct writes"));
-    while !source.is_etcd && pass_before(end, dice.millis(1, 300)).await {
-        let Some(process) = cluster.process(dice.below(cluster.size())) else { continue };
-        let value = format!("direct-{}", cluster.world.moment());
-        let mut client = process.kv_of_root();
-        let put = client.put(requests::put("direct", &value, 0));
-        if let Some(Ok(_)) = process.await_response(LIVENESS_TIMEOUT / 10, put).await {
-            source.direct_writes.lock().push(value);
-        }
-    }
 }
 
 /// Cuts one member at a time off from the source.
@@ -202,11 +186,10 @@ pub(crate) async fn finish(cluster: &Arc<SimCluster>, plan: &SimPlan) {
             world.report(format_args!("the source has another history after the switch back"));
         }
     }
-    let written =
-        Vec::from_iter(world.ledger.lock().versions(b"direct").iter().map(|kv| kv.value.clone()));
-    let acknowledged = source.direct_writes.lock().clone();
-    if let Some(lost) = acknowledged.iter().find(|it| !written.iter().any(|value| value == *it)) {
-        world.report(format_args!("the source has acknowledged {lost}, which the cluster lacks"));
+    let theirs = cluster.fenced_source().map(|it| it.world.ledger.lock().changes());
+    if !world.ledger.lock().changes().starts_with(&theirs.unwrap_or_default()) {
+        let difference = describe_difference(cluster, &source.cluster);
+        world.report(format_args!("the source has writes that the cluster lacks; {difference}"));
     }
 }
 

@@ -81,7 +81,7 @@ impl SimPlan {
         let members = if has(Feature::Growth) { 1 } else { members };
         let joiners = dice.between(1, 3) as usize + usize::from(members == 1);
         let weather = random_link_conditions(dice);
-        let plan = Self {
+        let mut plan = Self {
             members,
             clients: dice.between(2, 5) as usize,
             keys: dice.between(1, 5) as usize,
@@ -123,6 +123,9 @@ impl SimPlan {
             partition: *dice.pick(&Partition::ALL),
             moves: false,
         };
+        if has(Feature::Stragglers) {
+            plan.retention = Retention { flush_bytes: 2_000, keep_entries: 5, ..plan.retention };
+        }
         if has(Feature::Moves) || has(Feature::Standbys) { plan.with_moves(dice) } else { plan }
     }
 

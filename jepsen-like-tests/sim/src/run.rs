@@ -23,7 +23,7 @@ use crate::watchers::Watchers;
 use crate::world::SimWorld;
 use crate::{
     administrator, archives, churn, clock, moves, operator, panics, partitions, repair,
-    space_alarms, stalls, standby, trial, verdict,
+    space_alarms, stalls, standby, stragglers, trial, verdict,
 };
 
 /// The settings of a simulation run.
@@ -184,6 +184,7 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
         nemesis.inject_faults(),
         stalls::disturb(cluster, plan.chaos),
         churn::hand_over_repeatedly(cluster, load, plan.chaos),
+        stragglers::starve_followers(cluster, load, plan.chaos),
         repair::damage(cluster, plan),
         moves::run(cluster, plan)
     );

@@ -169,7 +169,7 @@ impl Inspector {
         }
     }
 
-    /// Checks that a member serves unless its disk has a fault, or it has a source. A health
+    /// Checks that a member serves unless its disk has a fault, or it is in a move. A health
     /// response is encoded like the number that is its only field.
     async fn check_health(&mut self) {
         let check = self.query::<i32>("Health/Check").await;
@@ -180,7 +180,7 @@ impl Inspector {
         let mut watch = self.rpc.open("Health/Watch", once(&())).await;
         let first = self.rpc.receive(&mut watch, Duration::from_secs(1)).await;
         let may_fail = self.rpc.world().delays_tasks()
-            || self.rpc.cluster.source.is_some()
+            || self.rpc.world().has(Feature::Moves)
             || DISK_FAULTS.iter().any(|feature| self.rpc.world().has(*feature));
         for reply in [check, list].into_iter().chain(first.map(|first| watch.map(|_| first))) {
             self.rpc.check(&reply, |&status| {
@@ -258,7 +258,7 @@ impl Inspector {
             ensure!((first..=now.sequence).contains(&state.sequence), "{state:?} is not current");
             ensure!(state.sequence < now.sequence || state.epoch == now.epoch, "{state:?} differs");
             ensure!(
-                self.rpc.cluster.source.is_some() || state == Default::default(),
+                self.rpc.world().has(Feature::Moves) || state == Default::default(),
                 "got {state:?}"
             );
             Ok(())
@@ -277,7 +277,7 @@ impl Inspector {
     async fn replay(&mut self, turn: usize) {
         let next = self.rpc.world().ledger.lock().newest() + 1;
         let kv = KeyValue {
-            key: format!("copied{turn}").into(),
+            key: format!("copied{turn}/{:x}", self.process.member.ids().cluster_id).into(),
             create_revision: next,
             mod_revision: next,
             version: 1,

@@ -75,7 +75,7 @@ pub(super) struct RpcReply<T> {
     pub(super) rpc: &'static str,
     pub(super) process: Arc<SimProcess>,
     pub(super) sent: Instant,
-    /// The newest revision that any member had published when the request was sent.
+    /// The newest revision that either cluster had published when the request was sent.
     pub(super) floor: i64,
     /// The revision that the serving member had published then.
     pub(super) local_floor: i64,
@@ -209,7 +209,8 @@ impl RpcClient {
         Box::pin(async move {
             let process = self.pick().await;
             let sent = Instant::now();
-            let floor = self.world().ledger.lock().newest();
+            let copied = self.cluster.fenced_source().map(|it| it.world.ledger.lock().newest());
+            let floor = self.world().ledger.lock().newest().max(copied.unwrap_or(0));
             let local_floor = process.observer.published();
             let timeout = if self.world().has(Feature::Cancellations) && self.dice.chance(150) {
                 let longest_ms = *self.dice.pick(&[2, 20, 200]);
@@ -282,6 +283,9 @@ impl RpcClient {
             }
             Some(error @ (E::RateLimitExceeded | E::ClientBlocked)) if self.user == LIMITED => {
                 self.world().reach(RareState::CallOverLimit);
+                CallFailure::NotAccepted(error)
+            }
+            Some(error @ E::FormerPrimary) if self.world().is_source => {
                 CallFailure::NotAccepted(error)
             }
             // The binary serves clients only once it is ready, and so knows the recorded source.

@@ -45,8 +45,6 @@ pub(crate) struct SimSource {
     pub(crate) cut_members: Mutex<BTreeSet<usize>>,
     /// Whether the source lacks the Admin service, and so accepts all writes after a switch.
     pub(crate) is_etcd: bool,
-    /// The values that the source has acknowledged to its own clients during the switches.
-    pub(crate) direct_writes: Mutex<Vec<String>>,
     /// Whether the snapshots that are requested now break off before their last row.
     pub(crate) breaks_downloads: AtomicBool,
     /// A member that reports the hashes of another history, as a diverged member of etcd does.
@@ -61,7 +59,7 @@ impl SimSource {
         own.is_source = true;
         own.findings = world.findings.clone();
         // The source has a fixed membership, and no operator of its own.
-        own.features.retain(|it| *it != Feature::Repairs);
+        own.features.retain(|it| ![Feature::Repairs, Feature::Compactions].contains(it));
         let plan = SimPlan {
             moves: false,
             distance_max_ms: 0,
@@ -77,7 +75,6 @@ impl SimSource {
             breaks_downloads: false.into(),
             cut_members: Mutex::default(),
             is_etcd: world.dice("kind of the source").chance(400),
-            direct_writes: Mutex::default(),
             odd_member: Mutex::default(),
             dice: Mutex::new(world.dice("links to the source")),
         })
@@ -153,6 +150,13 @@ fn alter_hash(message: &Bytes) -> Bytes {
     response.hash = !response.hash;
     let length = response.encoded_len() as u32;
     [&[0][..], &length.to_be_bytes(), &response.encode_to_vec()].concat().into()
+}
+
+impl SimCluster {
+    /// Returns the source, if it rejects the writes of its own clients after a switch.
+    pub(crate) fn fenced_source(&self) -> Option<&Arc<SimCluster>> {
+        self.source.as_deref().filter(|source| !source.is_etcd).map(|source| &source.cluster)
+    }
 }
 
 impl SimProcess {
