@@ -254,6 +254,9 @@ pub(crate) fn wrap(root: &Path, rest: &[String]) -> Result<bool> {
     Ok(true)
 }
 
+/// The argument with which cargo builds the simulation for a long run.
+pub(crate) const OPTIMISED_SIMULATION: &str = "--config=jepsen-like-tests/sim/optimised.toml";
+
 /// Runs the cluster simulation.
 pub(crate) fn sim(root: &Path, rest: &[String]) -> Result<bool> {
     let campaign = target(root).join("sim-campaign.txt").display().to_string();
@@ -264,6 +267,9 @@ pub(crate) fn sim(root: &Path, rest: &[String]) -> Result<bool> {
     arguments.extend(rest.iter().map(String::as_str));
     if arguments.contains(&"--minutes") && !arguments.contains(&"--campaign") {
         arguments.extend(["--campaign", &campaign]);
+    }
+    if arguments.contains(&"--campaign") {
+        arguments.insert(1, OPTIMISED_SIMULATION);
     }
     run_program(root, "cargo", &arguments)
 }

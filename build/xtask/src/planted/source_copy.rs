@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use walkdir::WalkDir;
 
 use super::bug::{PlantedBug, plant};
-use crate::stages::command_for;
+use crate::stages::{OPTIMISED_SIMULATION, command_for};
 
 /// The top-level directories that contain no source.
 const NOT_SOURCE: &[&str] = &["target", "bin", "dist", "engram-dev"];
@@ -56,6 +56,9 @@ impl SourceCopy {
         // Naming one small test gives every dependency the features that it has in `cargo test`.
         command.args(["build", "--quiet", "--locked", "--workspace", "--test", "wire"]);
         command.args(["--bin", program]).current_dir(&self.folder);
+        if program == "engram-sim" {
+            command.arg(OPTIMISED_SIMULATION);
+        }
         command.env("CARGO_BUILD_BUILD_DIR", &self.target).env("CARGO_TARGET_DIR", &self.programs);
         let status = command.status().context("running cargo")?;
         ensure!(status.success(), "the planted source does not compile");
