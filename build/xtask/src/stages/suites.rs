@@ -81,6 +81,9 @@ pub(crate) const SUITES: &[Suite] = &[
     script("moves, Kubernetes", 2, "jepsen-like-tests/store/moves/kubernetes.sh")
         .needs("etcd, kubernetes")
         .alone(),
+    script("moves, kubeadm", 12, "jepsen-like-tests/store/moves/kubeadm.sh")
+        .needs("root, etcd, kubeadm")
+        .alone(),
     store("member drills", 12, "drills --drills 200").sample("drills").in_release().alone(),
     store("leader transfers", 20, "transfers --transfers 2000").alone(),
     store("partial partitions", 5, "partitions --partitions 24").in_release_with("partitions"),
