@@ -108,7 +108,7 @@ impl Timeline {
     /// Rejects a target that needs the missing folder before this timeline.
     fn check_parent(&self, all: &[Self], target: Target) -> Result<()> {
         let Some((folder, last)) = &self.lost_parent else { return Ok(()) };
-        let mut later = all.iter().filter(|it| it.end != *last && !it.precedes(self));
+        let mut later = all.iter().filter(|it| it.name == self.name || self.precedes(it));
         let is_before = !target.includes(*last) || target.is_reached_at(*last);
         match is_before || later.any(|it| it.has_snapshot_for(target)) {
             true => Ok(()),

@@ -297,6 +297,23 @@ fn a_missing_folder_is_reported_with_the_last_point_before_it() {
 }
 
 #[test]
+fn a_trial_that_began_during_a_missing_folder_is_not_restored_without_its_name() {
+    let world = World::default();
+    let [original, trial] = [(); 2].map(|()| world.create_store());
+    trial.raise_revision();
+    for value in ["a", "b", "c"] {
+        let writer = world.start(&original, settings());
+        world.archive(&original, &writer, value);
+        if value == "b" {
+            stop(world.start(&trial, settings()));
+        }
+        stop(writer);
+    }
+    world.list_files(".000002-").iter().for_each(|path| world.bucket.replace(path, None));
+    assert_has(world.restore(Target::Latest), "can be restored is revision 2");
+}
+
+#[test]
 fn a_timeline_without_a_snapshot_is_named_even_if_its_changes_raise_no_revision() {
     let world = World::default();
     let store = world.create_store();
