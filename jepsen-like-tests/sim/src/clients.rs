@@ -108,8 +108,8 @@ impl SimLoad {
         }
     }
 
-    /// Starts the clients that nobody has moved. They share keys and the lock with the others, and
-    /// their models use the source's ledger.
+    /// Starts the clients that call the source directly. They share keys and the lock with the
+    /// cluster's clients, and their models use the source's ledger.
     fn start_at_source(self: &Arc<Self>, plan: &SimPlan) -> Vec<JoinHandle<()>> {
         let Some(source) = self.cluster.fenced_source() else { return Vec::new() };
         let has = |feature| source.world.has(feature);
