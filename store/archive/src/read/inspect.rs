@@ -74,7 +74,8 @@ impl Archive {
             found.check(self.cluster_keys(timeline))?;
         }
         let (intact, mut damaged) = self.check_changes(timeline.changes.files(), depth)?;
-        for file in &timeline.snapshots {
+        let earlier_end = timeline.lost_parent.as_ref().map(|it| it.1.index);
+        for file in timeline.snapshots.iter().filter(|it| Some(it.position.index) > earlier_end) {
             let verify =
                 |()| if verifies { self.fetch_snapshot(file, &drop).map(drop) } else { Ok(()) };
             let (first, is_intact) =

@@ -131,9 +131,7 @@ impl Timeline {
         if matches!(target, Target::Time(time_ms) if is_in_future(time_ms)) {
             return reject(format!("{target} is in the future"));
         }
-        // After a missing folder, a head can name a snapshot of the part before that folder.
-        let is_usable = |it: &Self| it.lost_parent.is_none() || it.has_snapshot_for(target);
-        let begun = || named.iter().copied().filter(|it| it.has_begun_at(target) && is_usable(it));
+        let begun = || named.iter().copied().filter(|it| it.has_begun_at(target));
         let best = match target {
             Target::Latest | Target::Time(_) => begun().next_back(),
             Target::Revision(revision) | Target::Exact(_, revision) => {
@@ -141,6 +139,7 @@ impl Timeline {
             }
         };
         let Some(best) = best else {
+            named.iter().try_for_each(|it| it.check_parent(&[], target))?;
             let (revision, time) = (first.revision, format_time(first.time_ms));
             return reject(format!(
                 "{target} is before the first point, which is revision {revision}, at {time}"
@@ -182,7 +181,9 @@ impl Timeline {
     /// Returns whether the timeline has a point that is not after a target. The time of its first
     /// snapshot can be wrong, so any time counts.
     fn has_begun_at(&self, target: Target) -> bool {
-        let Some(start) = self.start() else { return false };
+        // After a missing folder, a head can name a snapshot of the part before that folder.
+        let is_usable = self.lost_parent.is_none() || self.has_snapshot_for(target);
+        let Some(start) = self.start().filter(|_| is_usable) else { return false };
         let Target::Time(time_ms) = target else { return target.includes(start) };
         let later = self.changes.files().iter().filter(|it| it.start.index >= start.index);
         let times = later.filter_map(|it| it.times).map(|[earliest, _]| earliest);

@@ -6,6 +6,7 @@
 //! Invariant: no other part of a restore compares the time of a change or a snapshot.
 
 use std::borrow::Cow;
+use std::ops::Range;
 
 use proto::archive::{Change, Position};
 
@@ -38,7 +39,7 @@ impl ResolvedTarget {
 struct TimeSamples {
     points: Vec<Position>,
     /// The indexes after which the times are unknown, each with the reason.
-    gaps: Vec<(u64, ArchiveError)>,
+    gaps: Vec<(Range<u64>, ArchiveError)>,
 }
 
 impl Archive {
@@ -57,7 +58,7 @@ impl Archive {
         let TimeSamples { points, gaps } = self.sample_times(timeline, time_ms)?;
         let (point, warning) = choose_point(&points, timeline.head.began_ms, time_ms)?;
         notes.extend(warning);
-        let gap = gaps.into_iter().find(|it| it.0 == point.index && point.time_ms < time_ms);
+        let gap = gaps.into_iter().find(|it| it.0.contains(&point.index) && point.time_ms < time_ms);
         let target = Target::Exact(point.index, point.revision);
         Ok(ResolvedTarget { target, obstacle: gap.map(|it| it.1) })
     }
@@ -90,7 +91,7 @@ impl Archive {
             at = end;
         }
         // Only a snapshot shows the time after a gap.
-        let is_after_gap = |it: &Position| samples.gaps.iter().any(|gap| gap.0 < it.index);
+        let is_after_gap = |it: &Position| samples.gaps.iter().any(|gap| gap.0.start < it.index);
         let snapshots = timeline.snapshots.iter().map(|it| it.position);
         let known = snapshots.filter(|it| it.time_ms <= time_ms && is_after_gap(it));
         let others = known.chain(timeline.list_idle_points());
@@ -124,7 +125,7 @@ impl Archive {
         timeline: &Timeline,
         [start, end]: [Position; 2],
         points: &mut Vec<Position>,
-    ) -> Result<Option<(u64, ArchiveError)>> {
+    ) -> Result<Option<(Range<u64>, ArchiveError)>> {
         let mut reader = ChangeReader::new(self, timeline, start, &drop);
         let read = reader.read_until(Target::Exact(end.index, i64::MAX), &mut |change| {
             let Change { index, revision, time_ms, .. } = change;
@@ -134,7 +135,7 @@ impl Archive {
         points.extend(Some(reader.position).filter(|it| it.index > start.index));
         match read {
             Err(error @ (ArchiveError::Damaged { .. } | ArchiveError::Invalid(_))) => {
-                Ok(Some((reader.position.index, error)))
+                Ok(Some((reader.position.index..end.index, error)))
             }
             read => read.map(|()| None),
         }

@@ -211,14 +211,13 @@ fn record_other_store(other: &Timeline, seen_uptime_ms: u64) -> Predecessor {
 pub(super) const HANDOVER: Duration = Duration::from_secs(15);
 
 /// Records the timelines of the same `engram cluster` again, after its former servers have stopped.
-/// This server may have been down meanwhile, so their own uptime must show that they stopped soon.
+/// A timeline whose uptime has grown by more than `overlap_max` keeps its record.
 pub(super) fn record_handover(
     head: &mut TimelineHead,
     all: &[Timeline],
     uptime_ms: u64,
-    head_interval: Duration,
+    overlap_max: Duration,
 ) {
-    let overlap_max = HANDOVER + head_interval;
     let related = all.iter().filter(|it| it.head.owner == head.owner);
     for seen in related.map(|it| record_other_store(it, uptime_ms)) {
         let mut others = head.predecessors.iter_mut().filter(|it| !it.is_same_store);

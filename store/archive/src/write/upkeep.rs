@@ -51,6 +51,8 @@ pub(super) struct Upkeep {
     has_written_guard: bool,
     /// Whether this session is among the first of a restored `engram cluster`.
     awaits_handover: bool,
+    /// Whether this session is the first of its store, so that its uptime omits no downtime.
+    is_first_session: bool,
 }
 
 struct LastSurvey {
@@ -73,6 +75,8 @@ impl Upkeep {
                 session_id: id,
                 plain_bytes_before,
                 awaits_handover: is_new_store,
+                is_first_session: head.parent.is_empty()
+                    && !head.predecessors.iter().any(|it| it.is_same_store),
                 ..Self::default()
             };
         }
@@ -140,8 +144,14 @@ impl UpkeepStep<'_> {
             if !session.head.owner.is_empty() {
                 let all = list_timelines(self.shared.storage()?, None)?;
                 let uptime_ms = session.uptime_ms(self.shared.now());
+                // Either side's uptime can show that the overlap was short. That of the former
+                // servers also counts the time for which their head was stale.
+                let limit = HANDOVER + self.shared.head_interval();
+                let is_prompt =
+                    self.upkeep.is_first_session && Duration::from_millis(uptime_ms) <= limit;
+                let overlap_max = if is_prompt { Duration::MAX } else { limit };
                 self.shared.update_head(&session.id, |head| {
-                    record_handover(head, &all, uptime_ms, self.shared.head_interval());
+                    record_handover(head, &all, uptime_ms, overlap_max);
                 });
             }
             self.upkeep.awaits_handover = false;

@@ -74,6 +74,36 @@ fn a_time_within_a_missing_file_is_rejected_but_the_named_point_and_later_snapsh
 }
 
 #[test]
+fn no_damaged_file_or_folder_makes_any_time_or_revision_restore_another_state() {
+    let world = World::default();
+    let (store, mut points) = (world.create_store(), Vec::new());
+    let settings = || ArchiveSettings { snapshot_interval: MINUTE, ..settings() };
+    for _ in 0..4 {
+        let writer = world.start(&store, settings());
+        for _ in 0..6 {
+            points.push(world.archive(&store, &writer, &points.len().to_string()));
+            world.step(&writer, 25 * SECOND);
+        }
+        stop(writer);
+    }
+    assert!(!world.list_files("/changes/").is_empty(), "no merged file spans a snapshot");
+    let contents = world.bucket.files();
+    let folders = (1..=3).map(|number| (world.list_files(&format!(".{number:06}-")), None));
+    let damage = |path: &String| [None, Some(Bytes::new())].map(|it| (vec![path.clone()], it));
+    for (paths, content) in contents.keys().flat_map(damage).chain(folders) {
+        paths.iter().for_each(|path| world.bucket.replace(path, content.clone()));
+        for (value, point) in points.iter().enumerate() {
+            for target in [Target::Time(point.time_ms + 1), Target::Revision(point.revision)] {
+                if let Ok((found, _)) = fetch(&world.open(), None, target) {
+                    assert_eq!(found, value.to_string(), "{target} without {paths:?}");
+                }
+            }
+        }
+        paths.iter().for_each(|path| world.bucket.replace(path, Some(contents[path].clone())));
+    }
+}
+
+#[test]
 fn an_older_snapshot_stands_in_for_a_damaged_one() {
     let world = World::default();
     let store = world.create_store();

@@ -244,6 +244,21 @@ fn servers_that_stop_seconds_after_a_restore_do_not_make_it_a_trial() {
 }
 
 #[test]
+fn servers_whose_head_was_stale_at_a_restore_do_not_make_it_a_trial() {
+    let world = World::default();
+    let stores = [(); 2].map(|()| world.create_store());
+    stores.iter().for_each(|store| *store.keys.lock() = Some("keys"));
+    let former = world.start(&stores[0], settings());
+    world.pass(5 * MINUTE);
+    stores[1].raise_revision();
+    let restored = world.start(&stores[1], settings());
+    world.archive(&stores[0], &former, "late");
+    stop(former);
+    world.archive_every((&stores[1], &restored), SECOND, 20);
+    assert_eq!(world.restore(Target::Latest), "filler");
+}
+
+#[test]
 fn a_trial_that_is_started_again_after_the_original_has_died_stays_a_trial() {
     let world = World::default();
     let [original, trial] = [(); 2].map(|()| world.create_store());
@@ -288,11 +303,15 @@ fn a_missing_folder_is_reported_with_the_last_point_before_it() {
         for target in [Target::Time(points[1].time_ms), Target::Revision(points[2].revision)] {
             assert_has(world.restore(target), "can be restored is revision 2");
         }
+        let (later, target) = (world.timelines().remove(1), Target::Revision(points[2].revision));
+        assert_has(restore(&world.open(), Some(&later.name), target), ".000002-");
         assert_has(world.restore(Target::Latest), latest);
         assert_has(world.list_damage().concat(), ".000002-");
         let name = world.timelines().remove(0).name;
         assert_eq!(restore(&world.open(), Some(&name), Target::Latest), "a");
         assert_eq!(world.restore(Target::Revision(2)), "a");
+        assert_eq!(world.restore(Target::Time(points[0].time_ms)), "a");
+        assert_eq!(world.list_damage().len(), 1);
     }
 }
 
