@@ -127,7 +127,7 @@ impl JoinProgress {
 /// More than the usual limit may be written while a large state is sent. Sending the log is cheaper
 /// than another snapshot until the log is as large as the state.
 fn while_follower_joins(usual: Retention, state_bytes: u64) -> Retention {
-    if state_bytes <= usual.keep_bytes.max(Retention::default().keep_bytes) {
+    if state_bytes <= usual.keep_bytes {
         return usual;
     }
     Retention { keep_bytes: state_bytes, keep_entries: u64::MAX, ..usual }
@@ -300,6 +300,12 @@ mod tests {
             )
         };
         assert_eq!([1 << 20, 900 << 20, 5 << 30].map(cut), [744, 100, 0]);
+    }
+
+    #[test]
+    fn state_is_large_if_it_exceeds_the_configured_limit() {
+        let usual = Retention { keep_bytes: 1, ..Retention::default() };
+        assert_eq!(while_follower_joins(usual, 5000).keep_bytes, 5000);
     }
 
     #[test]
