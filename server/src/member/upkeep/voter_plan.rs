@@ -23,7 +23,9 @@ const REPAIR_ELECTIONS_MAX: u32 = 1800;
 const ABANDON_ELECTIONS: u32 = 60;
 
 pub(super) const REMOVED: &str = "an operator has removed the member";
-const RETURNED_LATE: &str = "the member responds again, but the spare votes already";
+const RETURNED_EARLY: &str = "the member responds again, and the spare stays a learner";
+/// Release 0.3.0 records this reason too, whether or not the spare votes.
+const RETURNED_LATE: &str = "the member responds again";
 
 /// The leader's next action.
 #[derive(Debug, PartialEq)]
@@ -64,7 +66,7 @@ impl RepairView {
             }
             (Some(old), new) if repair.uses_spare && !self.silent.contains_key(&old.id.0) => {
                 let is_late = new.is_some_and(|it| !it.is_learner);
-                return cancel(if is_late { RETURNED_LATE } else { "the member responds again" });
+                return cancel(if is_late { RETURNED_LATE } else { RETURNED_EARLY });
             }
             (Some(old), new) => {
                 self.witnesses(old.id.0)?;
@@ -280,6 +282,13 @@ mod tests {
         check(&cancel("v v v v"), 0, &[("v v v10 v s", "4 for 3"), ("v v v10 v v", "blocked")]);
         check(&cancel("v v v s"), 0, &[("v v v10 v s", "5 for 3")]);
         check(&cancel("v v v0 s!"), 0, &[("v v v10 v s", "5 for 3")]);
+    }
+
+    #[test]
+    fn replacement_that_release_0_3_canceled_after_the_promotion_is_resumed() {
+        let reason = "the member responds again".to_owned();
+        let canceled = record(State::Canceled, true).map(|it| Repair { reason, ..it });
+        check(&canceled, 0, &[("v v v10 v s", "4 for 3")]);
     }
 
     #[test]
