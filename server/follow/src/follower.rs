@@ -242,6 +242,7 @@ pub(crate) fn is_same_period(one: &FollowState, other: &FollowState) -> bool {
 pub(crate) fn end_move(state: &mut FollowState) {
     state.set_phase(Phase::Finished);
     state.alarm.clear();
+    state.keeps_fence = false;
     state.epoch += 1;
 }
 

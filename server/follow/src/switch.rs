@@ -50,7 +50,7 @@ impl Follower {
                     response.pause_us = self.switch_back().await?
                 }
                 (Action::Finish, Phase::Primary | Phase::Finished) => {
-                    response.source_error = self.finish().await?
+                    self.finish(&mut response).await?
                 }
                 (Action::Resume, Phase::Following | Phase::Primary) => self.resume(&state).await?,
                 (Action::Resume, Phase::Seeding) if !state.alarm.is_empty() => {
@@ -213,26 +213,50 @@ impl Follower {
         }
     }
 
-    /// Ends the move, and fences the source for good. Returns the reason if the fence has failed.
-    async fn finish(&self) -> Result<String> {
-        if self.phase() != Phase::Finished {
+    /// Ends the move, and fences the source for good. The response says why it has no fence.
+    async fn finish(&self, response: &mut FollowResponse) -> Result {
+        let is_repeated = self.phase() == Phase::Finished;
+        if !is_repeated {
             self.advance(&self.state_after_fence().await?, end_move).await?;
         }
-        let fence = async {
-            let (link, _) = self.current_link().await?;
-            let theirs = link.follow_status().await?.and_then(|it| it.state).unwrap_or_default();
-            if theirs.phase().copies_source()
-                || theirs.promoted_revision > self.revision()
-                || ![0, self.settings.cluster_id].contains(&theirs.successor_id)
-            {
-                return reject("it was promoted, has another successor, or is a standby");
-            }
-            if self.fence_disables_auth(&link).await? {
-                return reject("a fence would let anyone change the users of etcd 3.4 or 3.5");
-            }
-            self.raise_fence(&link, &self.state()).await
-        };
-        Ok(fence.await.err().map(|error| error.to_string()).unwrap_or_default())
+        match self.leave_fence(is_repeated).await {
+            Ok(warning) => response.warnings.extend(warning),
+            Err(error) => response.source_error = error.to_string(),
+        }
+        Ok(())
+    }
+
+    /// Fences the source, unless it was fenced before or may be in use again. Returns a warning.
+    async fn leave_fence(&self, is_repeated: bool) -> Result<Option<String>> {
+        let spare = |reason| Ok(Some(format!("the source was not fenced: {reason}")));
+        let own = self.state();
+        if own.keeps_fence {
+            return Ok(None);
+        }
+        if is_repeated && own.successor_id != 0 {
+            return spare("this cluster is no longer the primary");
+        }
+        // After the move, no task notices that the link has broken.
+        let (link, revision) = match self.current_link().await {
+            Err(_) if is_repeated => self.current_link().await,
+            linked => linked,
+        }?;
+        let theirs = link.follow_status().await?.and_then(|it| it.state).unwrap_or_default();
+        if theirs.phase().copies_source()
+            || theirs.promoted_revision > self.revision()
+            || ![0, self.settings.cluster_id].contains(&theirs.successor_id)
+        {
+            return spare("it was promoted, has another successor, or is a standby");
+        }
+        if is_repeated && revision > self.revision() {
+            return spare("it has writes that this cluster lacks");
+        }
+        if self.fence_disables_auth(&link).await? {
+            return reject("a fence would let anyone change the users of etcd 3.4 or 3.5");
+        }
+        self.raise_fence(&link, &own).await?;
+        let recorded = self.advance(&own, |next| next.keeps_fence = true).await;
+        Ok(recorded.err().map(|error| format!("the fence may not be recorded: {error}")))
     }
 
     /// Clears the alarm, and accepts the cluster that now has the source's address, if their

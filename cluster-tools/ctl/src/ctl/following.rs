@@ -185,7 +185,9 @@ fn describe(response: &FollowResponse) -> String {
     } else {
         "problem"
     };
-    for (label, text) in [(label, problem(response)), ("ALARM", &state.alarm)] {
+    let recorded = problem(response);
+    let current = if recorded == response.source_error { "" } else { &response.source_error };
+    for (label, text) in [(label, recorded), ("source", current), ("ALARM", &state.alarm)] {
         lines
             .extend((!text.is_empty()).then(|| format!("{label}: {}", printable(text.as_bytes()))));
     }

@@ -164,3 +164,31 @@ async fn finish_does_not_fence_a_source_that_has_taken_another_role() {
         assert_eq!(source.alarms.lock().len(), fences, "{state:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_finish_does_not_fence_a_source_that_may_be_in_use_again() {
+    for (history, fences) in [("fenced", 0), ("succeeded", 0), ("written", 0), ("unchanged", 1)] {
+        let source = MockSource::new(1);
+        *source.state.lock() = Some(FollowState::default());
+        let primary = Standby::seeded(&source, 1).await;
+        primary.command(Action::Switch, true).await.expect("switched");
+        primary.run().await;
+        if history != "fenced" {
+            *source.state.lock() = Some(FollowState { successor_id: 7, ..Default::default() });
+        }
+        primary.command(Action::Finish, false).await.expect("finished");
+
+        source.alarms.lock().clear();
+        *source.state.lock() = Some(FollowState::default());
+        if history == "succeeded" {
+            let (action, sequence) = (Action::SetSuccessor.into(), primary.state().sequence);
+            let request = FollowRequest { action, force: false, successor_id: 9, sequence };
+            primary.follower.command(request, 0).await.expect("recorded");
+        } else if history == "written" {
+            source.members[0].put("new", 1);
+        }
+        let request = FollowRequest { action: Action::Finish.into(), ..Default::default() };
+        let error = primary.follower.command(request, 0).await.expect("finished").source_error;
+        assert_eq!((source.alarms.lock().len(), &*error), (fences, ""), "{history}");
+    }
+}
