@@ -89,7 +89,7 @@ impl ForkFlags {
                 (archive.timelines()?, self.point.target(), self.point.timeline.as_deref());
             let found = find_encryption(
                 Path::new(from),
-                Some((&archive, Timeline::choose(&all, timeline, until)?)),
+                Some((&archive, Timeline::choose_to_restore(&all, timeline, until)?)),
             );
             let query = JournalQuery {
                 since_ms: None,

@@ -151,6 +151,22 @@ async fn a_path_near_an_archive_is_rejected_with_the_right_one() {
 }
 
 #[tokio::test]
+async fn neither_a_restore_nor_a_fork_guesses_after_a_start_with_an_empty_disk() {
+    let (shell, ports) = (Shell::new(), [(); 2].map(|()| free_ports()));
+    let flags = format!("--backup-url={}", shell.path("archive").display());
+    for (count, port) in (1..).zip(ports) {
+        let machine = Shell::new();
+        let mut member = machine.member(&[port], 0, &flags).await;
+        let list = async || shell.run("backup list archive").await.1.matches(" MB ").count();
+        wait_until("a timeline", async || list().await == count).await;
+        machine.ok(&format!("ctl --endpoints=127.0.0.1:{port} put k v")).await;
+        member.stop(Signal::TERM).await;
+    }
+    shell.fails("backup restore archive", "--timeline").await;
+    shell.fails("dev --from=archive --data-dir=fork", "--timeline").await;
+}
+
+#[tokio::test]
 async fn doctor_reports_a_folder_that_the_members_do_not_share() {
     let (shell, ports) = (Shell::new(), [(); 2].map(|()| free_ports()));
     let flags = [0, 1].map(|at| format!("--backup-url=archive{at}"));

@@ -15,7 +15,7 @@ use super::folder::Folder;
 use super::target::Target;
 use super::timeline::{Timeline, TimelinePart};
 use crate::error::{Result, ignore_damage};
-use crate::format::is_same_state;
+use crate::format::{FolderName, is_same_state};
 use crate::storage::Storage;
 
 /// Lists the timelines from old to new. `own` replaces the listed folder with its name.
@@ -83,6 +83,7 @@ impl Assembly<'_> {
         }
         for at in 0..all.len() {
             all[at].lost_parent = self.find_lost_parent(&all[at], &all);
+            all[at].lost_child = self.find_lost_child(&all[at].last_folder().name)?;
         }
         Ok(all)
     }
@@ -101,6 +102,21 @@ impl Assembly<'_> {
                 && it.has_snapshot_for(Target::Latest)
         });
         earlier.filter(|_| is_lost).map(|it| (parent.clone(), it.end))
+    }
+
+    /// Returns a folder after `last` that has only a damaged head. A new folder has no head at all.
+    fn find_lost_child(&self, last: &FolderName) -> Result<Option<FolderName>> {
+        let empty = self.folders.iter().filter(|it| it.end == Position::default());
+        for name in
+            empty.map(|it| &it.name).filter(|it| *it > last && it.timeline() == last.timeline())
+        {
+            match Folder::read_head(self.storage, name) {
+                Err(error) if !error.is_damage() => return Err(error),
+                Err(error) if !error.is_missing() => return Ok(Some(name.clone())),
+                _ => {}
+            }
+        }
+        Ok(None)
     }
 
     fn add_with_ancestors(&self, members: &mut Members, at: usize) {

@@ -27,6 +27,8 @@ pub(super) struct ChangeReader<'a> {
     files: Cow<'a, ChangesIndex>,
     /// The position up to which all changes were visited.
     pub(super) position: Position,
+    /// The damage that hides whether the target has more changes that raise no revision.
+    pub(super) damage_after_target: Option<ArchiveError>,
     /// The indexes of the files of format 1 that were read.
     read: Vec<Range<u64>>,
     prefetched: BTreeMap<String, Result<(Bytes, u64)>>,
@@ -42,7 +44,16 @@ impl<'a> ChangeReader<'a> {
         report: &'a dyn Fn(u64),
     ) -> Self {
         let (files, prefetched) = (Cow::Borrowed(&timeline.changes), BTreeMap::new());
-        Self { archive, timeline, files, position, read: Vec::new(), prefetched, report }
+        Self {
+            archive,
+            timeline,
+            files,
+            position,
+            damage_after_target: None,
+            read: Vec::new(),
+            prefetched,
+            report,
+        }
     }
 
     /// Visits the changes up to a target that is no time, or up to the end of the timeline.
@@ -53,7 +64,10 @@ impl<'a> ChangeReader<'a> {
     ) -> Result<()> {
         while self.position.index < self.timeline.end.index && may_go_on(self.position, target) {
             let (end, changes) = match self.read_next(target) {
-                Err(error) if error.is_damage() && target.is_reached_at(self.position) => break,
+                Err(error) if error.is_damage() && target.is_reached_at(self.position) => {
+                    self.damage_after_target = Some(error);
+                    break;
+                }
                 read => read.map_err(|error| error.with_last_point(self.position))?,
             };
             for change in changes {

@@ -65,6 +65,9 @@ impl Archive {
                 found.check(Folder::read_head(&self.storage, name))?;
             }
         }
+        if let Some(name) = &timeline.lost_child {
+            found.check(Folder::read_head(&self.storage, name))?;
+        }
         if let Some((folder, last)) = &timeline.lost_parent {
             found.damage.push(ArchiveError::missing(folder).with_last_point(*last));
         }

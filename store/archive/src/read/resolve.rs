@@ -58,7 +58,8 @@ impl Archive {
         let TimeSamples { points, gaps } = self.sample_times(timeline, time_ms)?;
         let (point, warning) = choose_point(&points, timeline.head.began_ms, time_ms)?;
         notes.extend(warning);
-        let gap = gaps.into_iter().find(|it| it.0.contains(&point.index) && point.time_ms < time_ms);
+        let gap =
+            gaps.into_iter().find(|it| it.0.contains(&point.index) && point.time_ms < time_ms);
         let target = Target::Exact(point.index, point.revision);
         Ok(ResolvedTarget { target, obstacle: gap.map(|it| it.1) })
     }

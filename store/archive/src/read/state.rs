@@ -21,7 +21,7 @@ use super::scratch::ScratchFile;
 use super::target::Target;
 use super::timeline::Timeline;
 use crate::error::{ArchiveError, Result};
-use crate::format::{SnapshotChecksum, SnapshotFile};
+use crate::format::{HEAD, SnapshotChecksum, SnapshotFile};
 use crate::keys::classify_read_error;
 use crate::time::format_time;
 
@@ -64,6 +64,9 @@ impl Archive {
         })?;
         resolved.confirm(reader.position)?;
         notes.extend(check_reached(timeline, target, reader.position)?);
+        notes.extend(reader.damage_after_target.map(|it| {
+            format!("{it}; later changes of leases, users and limits at {target} may be missing")
+        }));
         let changes = changes.finish()?;
         let bytes = snapshot.metadata()?.len() + changes.metadata()?.len();
         let (timeline, database) = (timeline.name.clone(), Database::open(snapshot)?);
@@ -164,6 +167,12 @@ pub(super) fn check_reached(
         Target::Time(time_ms) if time_ms > until_ms => Ok(Some(format!(
             "the timeline {name} ends with {end}; any write between then and {target} is missing"
         ))),
+        Target::Latest => {
+            let last = timeline.last_folder();
+            let folder = timeline.lost_child.as_ref().or(last.head.is_none().then_some(&last.name));
+            let head = folder.map(|it| it.join(HEAD));
+            Ok(head.map(|it| format!("{it} cannot be read, so writes may be missing after {end}")))
+        }
         _ => Ok(None),
     }
 }

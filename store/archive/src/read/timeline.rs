@@ -26,6 +26,8 @@ pub struct Timeline {
     pub(crate) leftovers: Vec<Folder>,
     /// The missing folder that the first folder continues, and the last point before it.
     pub(crate) lost_parent: Option<(String, Position)>,
+    /// A newer folder that has only a damaged head left.
+    pub(crate) lost_child: Option<FolderName>,
     /// Both lists are sorted by index. The snapshots include those whose files are missing.
     pub(crate) snapshots: Vec<SnapshotFile>,
     pub(crate) changes: ChangesIndex,
@@ -76,6 +78,7 @@ impl Timeline {
             parts,
             leftovers: Vec::new(),
             lost_parent: None,
+            lost_child: None,
             snapshots,
             changes,
         })

@@ -89,9 +89,13 @@ impl Resumption<'_> {
         let is_last_writer = |it: &&Session| {
             names.last().is_none_or(|last| *last == it.folder || last.number < it.folder.number)
         };
-        let unsaved_ms =
-            self.previous.filter(is_last_writer).map(|it| it.uptime_ms(self.shared.now()));
-        let uptime_ms = counted_ms.max(unsaved_ms.unwrap_or(0));
+        let previous = self.previous.filter(is_last_writer);
+        let uptime_ms = counted_ms.max(previous.map_or(0, |it| it.uptime_ms(self.shared.now())));
+        // The earlier timeline has ended now, unless a session that stored nothing came in between.
+        let name = own.map(|it| it.last_folder().name.timeline());
+        let mut records = previous.iter().flat_map(|it| &it.head.predecessors);
+        let record = records.find(|it| Some(&*it.timeline) == name);
+        let ended_ms = record.map_or(uptime_ms, |it| it.seen_uptime_ms.max(counted_ms));
         buffer.release(start);
         Ok(TimelineHead {
             start: Some(start),
@@ -102,7 +106,7 @@ impl Resumption<'_> {
             cluster_id,
             origin_ms: own.map_or(now_ms, |it| it.head.origin_ms),
             predecessors: match own {
-                Some(own) => list_predecessors(own, all, start, true),
+                Some(own) => list_predecessors(own, all, start, Some(ended_ms)),
                 None => all.iter().map(|it| record_other_store(it, uptime_ms)).collect(),
             },
             uptime_ms,
@@ -156,7 +160,7 @@ fn continue_timeline(own: &Timeline, all: &[Timeline]) -> TimelineHead {
     let head = TimelineHead {
         snapshot: newest.map(|it| it.position),
         snapshot_path: newest.map(|it| it.path.clone()).unwrap_or_default(),
-        predecessors: list_predecessors(own, all, own.end, false),
+        predecessors: list_predecessors(own, all, own.end, None),
         ..own.head.clone()
     };
     continue_folder(own.last_folder(), head)
@@ -172,9 +176,9 @@ fn list_predecessors(
     own: &Timeline,
     all: &[Timeline],
     start: Position,
-    has_gap: bool,
+    gap_uptime_ms: Option<u64>,
 ) -> Vec<Predecessor> {
-    let uptime_ms = count_uptime(own.last_folder(), &own.head);
+    let uptime_ms = gap_uptime_ms.unwrap_or_else(|| count_uptime(own.last_folder(), &own.head));
     // A former leader can still upload entries from before the start.
     let extend =
         |seen: Predecessor| Predecessor { is_same_store: true, index_max: start.index, ..seen };
@@ -184,7 +188,7 @@ fn list_predecessors(
         match own.find_predecessor(other) {
             Some(known) if known.is_same_store => records.push(extend(known.clone())),
             _ if other.name == own.name => {
-                records.extend(has_gap.then(|| extend(Predecessor { uptime_ms, ..seen })));
+                records.extend(gap_uptime_ms.map(|_| extend(Predecessor { uptime_ms, ..seen })));
             }
             None if other.precedes(own) && other.leads_to(own.head.cluster_id, start) => {
                 records.push(extend(seen));

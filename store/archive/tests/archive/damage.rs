@@ -104,6 +104,26 @@ fn no_damaged_file_or_folder_makes_any_time_or_revision_restore_another_state() 
 }
 
 #[test]
+fn a_restore_warns_if_damage_may_hide_later_changes() {
+    let world = World::default();
+    let store = world.create_store();
+    for value in ["a", "b"] {
+        let writer = world.start(&store, settings());
+        world.archive(&store, &writer, value);
+        stop(writer);
+    }
+    let list_notes = |target| fetch(&world.open(), None, target).unwrap().1.notes.concat();
+    assert_eq!([Target::Latest, Target::Revision(2)].map(list_notes), ["", ""]);
+    let (heads, changes): (Vec<_>, Vec<_>) =
+        world.list_files(".000002-").into_iter().partition(|it| it.ends_with("/head"));
+    changes.iter().for_each(|path| world.bucket.replace(path, None));
+    assert_has(list_notes(Target::Revision(2)), "leases, users and limits");
+    world.bucket.replace(&heads[0], Some(Bytes::new()));
+    assert_has(list_notes(Target::Latest), &heads[0]);
+    assert_has(world.list_damage().concat(), &heads[0]);
+}
+
+#[test]
 fn an_older_snapshot_stands_in_for_a_damaged_one() {
     let world = World::default();
     let store = world.create_store();

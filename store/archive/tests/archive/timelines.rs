@@ -274,6 +274,21 @@ fn a_trial_that_is_started_again_after_the_original_has_died_stays_a_trial() {
 }
 
 #[test]
+fn the_retention_of_a_timeline_counts_from_its_gap_and_not_from_its_last_head() {
+    let world = World::default();
+    let store = world.create_store();
+    let writer = world.start(&store, ArchiveSettings { retention: DAY, ..settings() });
+    let last = world.archive(&store, &writer, "last");
+    world.pass(12 * HOUR);
+    store.lose_changes();
+    world.step(&writer, SECOND);
+    world.archive_every((&store, &writer), HOUR, 20);
+    assert_eq!(world.restore(Target::Revision(last.revision)), "last");
+    world.archive_every((&store, &writer), HOUR, 6);
+    assert_eq!(world.timelines().len(), 1);
+}
+
+#[test]
 fn a_busier_copy_of_the_store_does_not_hide_the_next_timeline_of_the_original() {
     let world = World::default();
     let [original, copy] = [(); 2].map(|()| world.create_store());
