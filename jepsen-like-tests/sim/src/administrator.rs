@@ -41,7 +41,9 @@ pub(crate) async fn create_users(cluster: &Arc<SimCluster>) {
 
 /// Starts the administrator and the unauthenticated client, if the plan includes authentication.
 pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<Administrator> {
-    let cluster = Arc::clone(cluster);
+    let source = cluster.source.as_ref().filter(|it| it.changes_users);
+    let source = source.filter(|_| cluster.world.dice("side of the administrator").chance(500));
+    let cluster = Arc::clone(source.map_or(cluster, |it| &it.cluster));
     OperatorTask::start(plan.between_switches_ms.map(|between_ms| {
         move |pause: Pause| {
             let stranger = OperatorClient::new(&cluster, "stranger");
@@ -53,9 +55,12 @@ pub(crate) fn start(cluster: &Arc<SimCluster>, plan: &SimPlan) -> OperatorTask<A
 }
 
 /// Stops the administrator and disables authentication. Requires a healed cluster.
-pub(crate) async fn finish(work: OperatorTask<Administrator>) {
-    if let Some(mut administrator) = work.join().await {
-        administrator.switch_off().await;
+pub(crate) async fn finish(cluster: &Arc<SimCluster>, work: OperatorTask<Administrator>) {
+    let Some(mut administrator) = work.join().await else { return };
+    administrator.switch_off().await;
+    if administrator.operator.cluster.world.is_source {
+        let operator = OperatorClient::new(cluster, "administrator");
+        Administrator { operator, may_enable_late: true }.switch_off().await;
     }
 }
 

@@ -6,12 +6,15 @@
 //! Invariants checked:
 //! - A point that can be restored has the keys, leases, users, roles and limits that a member had
 //!   there. The same holds for each rehearsal.
-//! - Once the archive has a point, it never loses its last one.
+//! - Once the archive has a point, it never loses its last one. Without a size limit, it loses no
+//!   point within the retention.
+//! - The time of a change restores that change, unless the restore reports two meanings.
 //! - After the faults, it restores the latest state without a choice between timelines.
 //!
 //! Must not know: which faults strike the members.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -77,6 +80,10 @@ struct ArchiveDriver {
     /// States that members really had.
     samples: Vec<(Position, StoreState)>,
     has_had_snapshot: bool,
+    /// The newest log index at each step.
+    indexes: Vec<(Instant, u64)>,
+    /// The indexes that the timelines had at the previous check.
+    covered: Vec<RangeInclusive<u64>>,
 }
 
 impl ArchiveDriver {
@@ -103,6 +110,8 @@ impl ArchiveDriver {
             writers: BTreeMap::new(),
             samples: Vec::new(),
             has_had_snapshot: false,
+            indexes: Vec::new(),
+            covered: Vec::new(),
         }
     }
 
@@ -110,6 +119,7 @@ impl ArchiveDriver {
         let world = Arc::clone(&self.cluster.world);
         while !self.is_healed.load(Ordering::Relaxed) {
             self.step_writers().await;
+            self.indexes.push((Instant::now(), world.ledger.lock().newest_index()));
             self.disturb();
             if self.dice.chance(200) {
                 self.take_sample();
@@ -234,6 +244,7 @@ impl ArchiveDriver {
         let latest = all.iter().rev().find_map(|it| fetch(it, Target::Latest).ok());
         ensure!(latest.is_some() || !self.has_had_snapshot, "its last chain is gone");
         self.has_had_snapshot = latest.is_some();
+        self.check_retention(&all)?;
         let elapsed_ms = self.cluster.archive_feeds.began.elapsed().as_millis() as u64;
         let time = Target::Time(START_MS + self.dice.between(0, elapsed_ms).cast_signed());
         let past = Timeline::choose(&all, None, time).and_then(|it| fetch(it, time)).ok();
@@ -244,11 +255,31 @@ impl ArchiveDriver {
         };
         for timeline in all.iter().filter(|it| it.end.index >= at.index) {
             match fetch(timeline, Target::Exact(at.index, at.revision)) {
-                Ok(state) => expected.compare(&state)?,
+                Ok(state) => {
+                    expected.compare(&state)?;
+                    check_time_of(&archive, timeline, state.position)?;
+                }
                 // The point is before the first snapshot, or only a late snapshot precedes it.
                 Err(ArchiveError::Invalid(_) | ArchiveError::Damaged { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
+        }
+        Ok(())
+    }
+
+    fn check_retention(&mut self, all: &[Timeline]) -> Result<()> {
+        let mut covered = Vec::new();
+        for timeline in all {
+            let ranges = self.open().inspect(timeline, false)?.ranges;
+            covered.extend(ranges.iter().map(|it| it.first.index..=it.last.index));
+        }
+        let before = std::mem::replace(&mut self.covered, covered);
+        let first = self.covered.iter().map(|it| *it.start()).min().unwrap_or(u64::MAX);
+        let ArchiveSettings { retention, bytes_max, .. } = self.settings;
+        let recent = self.indexes.iter().filter(|it| it.0.elapsed() < retention);
+        for (at, index) in recent.filter(|it| it.1 < first && bytes_max.is_none()) {
+            let (age, was_covered) = (at.elapsed(), before.iter().any(|it| it.contains(index)));
+            ensure!(!was_covered, "entry {index} was pruned after {age:?} of {retention:?}");
         }
         Ok(())
     }
@@ -269,6 +300,18 @@ impl ArchiveDriver {
         ensure!(timeline.end.index >= index_min, "it ends at {:?}", timeline.end);
         self.compare_with_ledger(&archive.fetch(timeline, Target::Latest, &|_, _| ())?)
     }
+}
+
+/// Restores the time of a point, if that point is a change. Files and snapshots have digests.
+fn check_time_of(archive: &Archive, timeline: &Timeline, point: Position) -> Result<()> {
+    let time = Target::Time(point.time_ms);
+    if point.digest == 0
+        && let Ok(PastState { position, notes, .. }) = archive.fetch(timeline, time, &|_, _| ())
+    {
+        let is_ambiguous = notes.iter().any(|it| it.contains("can mean revision"));
+        ensure!(position.index >= point.index || is_ambiguous, "{time} omits {point:?}: {notes:?}");
+    }
+    Ok(())
 }
 
 struct MemberSource {

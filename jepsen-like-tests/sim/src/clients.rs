@@ -87,20 +87,8 @@ impl SimLoad {
                 let rpc = connect(&format!("locker{number}"), user(number));
                 clients.push(tokio::spawn(locks::compete(load(), rpc)));
             }
-            clients.push(tokio::spawn(locks::observe(load(), connect("elector", WORKER))));
         }
-        if has(Feature::WatchStreams) {
-            clients.push(tokio::spawn(watch_streams::run(load(), connect("streams", WORKER))));
-        }
-        if has(Feature::Users) {
-            clients.push(tokio::spawn(accounts::run(load(), connect("accounts", ROOT))));
-        }
-        if has(Feature::Inspections) {
-            clients.push(tokio::spawn(inspector::run(load(), connect("inspector", ROOT))));
-        }
-        if has(Feature::RateLimits) {
-            clients.push(tokio::spawn(limits::run(load(), connect("limiter", ROOT))));
-        }
+        clients.extend(self.start_others(connect, has(Feature::Users)));
         clients.extend(self.start_at_source(&plan));
         for client in clients {
             // A client's panic has already been reported.
@@ -122,13 +110,35 @@ impl SimLoad {
         }
         if has(Feature::Locks) {
             clients.push(tokio::spawn(locks::compete(load(), connect("locker", WORKER))));
+        }
+        let changes_users = self.cluster.source.as_ref().is_some_and(|it| it.changes_users);
+        clients.extend(self.start_others(connect, changes_users));
+        clients
+    }
+
+    /// Starts the clients of which either side of a move has one.
+    fn start_others(
+        self: &Arc<Self>,
+        connect: impl Fn(&str, &'static str) -> RpcClient,
+        changes_users: bool,
+    ) -> Vec<JoinHandle<()>> {
+        let has = |feature| self.cluster.world.has(feature);
+        let load = || Arc::clone(self);
+        let mut clients = Vec::new();
+        if has(Feature::Locks) {
             clients.push(tokio::spawn(locks::observe(load(), connect("elector", WORKER))));
         }
         if has(Feature::WatchStreams) {
             clients.push(tokio::spawn(watch_streams::run(load(), connect("streams", WORKER))));
         }
+        if changes_users {
+            clients.push(tokio::spawn(accounts::run(load(), connect("accounts", ROOT))));
+        }
         if has(Feature::Inspections) {
             clients.push(tokio::spawn(inspector::run(load(), connect("inspector", ROOT))));
+        }
+        if has(Feature::RateLimits) {
+            clients.push(tokio::spawn(limits::run(load(), connect("limiter", ROOT))));
         }
         clients
     }

@@ -17,6 +17,8 @@ use proto::mvccpb::KeyValue;
 use store::{EventKind, LeaseId, LeaseInfo, RevisionEvents};
 use tokio::time::Instant;
 
+use crate::ledger::Ledger;
+
 /// The least time that a new leader adds to every lease.
 const EXTENSION_MIN: Duration = Duration::from_secs(1);
 
@@ -177,6 +179,15 @@ impl LeaseBook {
             }
         }
         Ok(())
+    }
+
+    /// Takes the keys of all leases from the ledger, because a seed has skipped revisions.
+    pub(crate) fn skip_to(&mut self, revision: i64, ledger: &Ledger) {
+        if revision > self.revision {
+            self.revision = revision;
+            let keys = ledger.range(&[0], &[0], revision).into_iter().filter(|kv| kv.lease != 0);
+            self.attached = keys.map(|kv| (kv.key.clone(), kv.lease)).collect();
+        }
     }
 
     /// Checks the leases in a member's state at a log index; an index that was already seen is

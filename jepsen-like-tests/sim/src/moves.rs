@@ -20,7 +20,7 @@ use crate::random::Dice;
 use crate::rare::RareState;
 use crate::stalls::pass_before;
 use crate::verdict::{LIVENESS_TIMEOUT, eventually, write_through};
-use crate::{clock, repair};
+use crate::{clock, operator, repair, space_alarms};
 
 /// Lets the cluster copy its source at once, if the run needs users or members before its faults.
 /// In other runs, the faults strike the first copy.
@@ -49,13 +49,7 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         start_source(&source.cluster).await;
     }
     source.lost_per_mille.store(*dice.pick(&[0, 0, 2, 10]), Ordering::Relaxed);
-    let (mut nemesis, has_faults) = (Nemesis::new(&source.cluster, plan), dice.chance(400));
-    let faults = async {
-        if has_faults {
-            nemesis.inject_faults().await;
-            nemesis.heal().await;
-        }
-    };
+    let faults = operate_source(source, dice.chance(400));
     let switches = timeout(plan.chaos, async {
         loop {
             let action = *dice.pick(&[Action::Switch, Action::SwitchBack]);
@@ -70,6 +64,22 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     let _ = tokio::join!(faults, switches, cut_members(cluster, source, end));
     source.lost_per_mille.store(0, Ordering::Relaxed);
     cluster.network.restore_all_links();
+}
+
+/// Changes the members and alarms of the source for the time of the faults.
+async fn operate_source(SimSource { cluster, plan, .. }: &SimSource, has_faults: bool) {
+    let changes = operator::start(cluster, plan).await;
+    let alarms = space_alarms::start(cluster, plan);
+    let mut nemesis = Nemesis::new(cluster, plan);
+    match has_faults {
+        true => nemesis.inject_faults().await,
+        false => clock::pass(plan.chaos).await,
+    }
+    changes.pause();
+    alarms.pause();
+    nemesis.heal().await;
+    space_alarms::finish(alarms).await;
+    operator::finish(changes).await;
 }
 
 /// Cuts one member at a time off from the source.

@@ -290,6 +290,7 @@ impl Observer {
         }
         if is_replaced {
             self.seen.lock().revision = Some(batch.revision.0);
+            self.world.leases.lock().skip_to(batch.revision.0, &self.world.ledger.lock());
         }
     }
 

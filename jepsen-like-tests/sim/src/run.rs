@@ -74,6 +74,8 @@ pub struct RunOutcome {
     pub reached: BTreeMap<RareState, u64>,
     /// The number of successful responses that were compared with a model, by [`crate::rpc_name`].
     pub checked_rpcs: BTreeMap<&'static str, u64>,
+    /// The same numbers for the calls that went to the source of a move.
+    pub checked_source_rpcs: BTreeMap<&'static str, u64>,
 }
 
 /// Describes the first difference between the traces of two runs, if any. Two runs with the same
@@ -126,7 +128,7 @@ pub fn run(settings: &Settings) -> RunOutcome {
     if Arc::strong_count(&world) > 1 {
         world.findings.add(format_args!("memory leak: a part of the cluster outlives the run"));
     }
-    let ledger = world.ledger.lock();
+    let (ledger, source) = (world.ledger.lock(), world.source.lock());
     RunOutcome {
         seed: settings.seed,
         findings: world.findings.all(),
@@ -140,6 +142,7 @@ pub fn run(settings: &Settings) -> RunOutcome {
         plan: format!("{:?} {plan:?}", world.features),
         reached: world.reached.lock().clone(),
         checked_rpcs: world.checked_rpcs.lock().clone(),
+        checked_source_rpcs: source.iter().flat_map(|it| it.checked_rpcs.lock().clone()).collect(),
     }
 }
 
@@ -196,7 +199,7 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
         // With the smallest limits, the clients alone can keep a cluster overloaded.
         load.enter(LoadPhase::Paused);
         space_alarms::finish(alarms).await;
-        administrator::finish(switches).await;
+        administrator::finish(cluster, switches).await;
     };
     partitions::check_majority_recovers(cluster, heal).await;
     load.enter(LoadPhase::Running);

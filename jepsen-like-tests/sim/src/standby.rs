@@ -161,7 +161,7 @@ impl StandbyPhase<'_> {
         let mut pause_max_ms = 0;
         while pass_before(self.end, dice.millis(1, pause_max_ms.max(1))).await {
             pause_max_ms = 200;
-            let Some(process) = source.process(dice.below(source.size())) else { continue };
+            let Some(process) = source.process(*dice.pick(&source.members())) else { continue };
             let key = format!("direct{}", dice.below(8));
             let request = match dice.below(10) {
                 // After an alarm, a standby can resume only if the source still has its revision.
@@ -208,7 +208,7 @@ impl StandbyPhase<'_> {
         let (mut dice, source) = (self.dice("members"), &self.source.cluster);
         let pause_max_ms = *dice.pick(&[3_000, 40_000]);
         while pass_before(self.end, dice.millis(1_000, pause_max_ms)).await {
-            let members = [(); 2].map(|()| dice.below(source.size()));
+            let members = [(); 2].map(|()| dice.below(self.source.plan.members));
             for member in members {
                 source.switch_off(member, &mut dice).await;
             }
@@ -224,7 +224,7 @@ impl StandbyPhase<'_> {
         let (mut dice, world) = (self.dice("commands"), &self.cluster.world);
         while pass_before(self.end, dice.millis(0, 1_000)).await {
             if self.has_odd_member && dice.chance(400) {
-                let odd = dice.below(self.source.cluster.size());
+                let odd = dice.below(self.source.plan.members);
                 *self.source.odd_member.lock() = Some(odd);
                 if request(self.cluster, Action::Switch, &mut dice).await.is_ok() {
                     world.report(format_args!(

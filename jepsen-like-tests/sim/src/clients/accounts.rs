@@ -34,9 +34,13 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) async fn run(load: Arc<SimLoad>, mut rpc: RpcClient) {
     let mut turn = rpc.dice.below(LOSSES.len());
+    let prefix = if rpc.world().is_source { "direct-guest" } else { "guest" };
     for number in 0.. {
-        let mut guest =
-            Guest { rpc: rpc.fork(), name: format!("guest{number}"), model: GuestModel::default() };
+        let mut guest = Guest {
+            rpc: rpc.fork(),
+            name: format!("{prefix}{number}"),
+            model: GuestModel::default(),
+        };
         loop {
             rpc.pause(500).await;
             if !load.goes_on().await {

@@ -32,11 +32,14 @@ use crate::random::Dice;
 use crate::schedule::SimService;
 use crate::world::SimWorld;
 
-pub(super) const FLAGS: &str = "--follow=0,1,2 --forward-writes --follow-compare-interval=3s \
+pub(super) const FLAGS: &str = "--follow=0,1,2,3 --forward-writes --follow-compare-interval=3s \
     --follow-user=root --follow-password-file=unused";
 
 pub(crate) struct SimSource {
     pub(crate) cluster: Arc<SimCluster>,
+    pub(crate) plan: SimPlan,
+    /// Whether users are also changed at the source. That soon ends the way back.
+    pub(crate) changes_users: bool,
     /// The share of requests, and of responses, that are lost.
     pub(crate) lost_per_mille: AtomicU32,
     /// Whether all calls and streams to the source fail.
@@ -58,13 +61,14 @@ impl SimSource {
         own.features = world.features.clone();
         own.is_source = true;
         own.findings = world.findings.clone();
-        // The source has a fixed membership, and no operator of its own.
-        own.features.retain(|it| ![Feature::Repairs, Feature::Compactions].contains(it));
+        own.features.remove(&Feature::Repairs);
+        let mut dice = world.dice("kind of the source");
+        let is_etcd = dice.chance(400);
         let plan = SimPlan {
             moves: false,
             distance_max_ms: 0,
             members: 3,
-            joiners: 0,
+            joiners: 1,
             has_spare: false,
             ..plan.clone()
         };
@@ -74,7 +78,9 @@ impl SimSource {
             is_cut: false.into(),
             breaks_downloads: false.into(),
             cut_members: Mutex::default(),
-            is_etcd: world.dice("kind of the source").chance(400),
+            is_etcd,
+            changes_users: world.has(Feature::Users) && !is_etcd && dice.chance(500),
+            plan,
             odd_member: Mutex::default(),
             dice: Mutex::new(world.dice("links to the source")),
         })

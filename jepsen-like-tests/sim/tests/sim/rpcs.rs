@@ -1,9 +1,9 @@
 //! Tests that every RPC of the server, and every promise in the documentation, has a checker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use engram_sim::{Feature, Settings, rpc_name, run};
+use engram_sim::{Feature, RunOutcome, Settings, rpc_name, run};
 use server::methods::METHODS;
 
 /// An RPC that cannot succeed in a simulation, and the test that checks it instead.
@@ -58,15 +58,28 @@ fn read(path: impl AsRef<Path>) -> String {
 
 #[test]
 fn runs_compare_a_response_of_every_rpc_with_a_model() {
+    assert_every_rpc_is_checked(&CLIENTS, |outcome| &outcome.checked_rpcs);
+}
+
+#[test]
+fn runs_compare_a_response_of_every_rpc_at_the_source_of_a_move() {
+    let features = [&CLIENTS[..], &[Feature::Moves]].concat();
+    assert_every_rpc_is_checked(&features, |outcome| &outcome.checked_source_rpcs);
+}
+
+fn assert_every_rpc_is_checked(
+    features: &[Feature],
+    checked: impl Fn(&RunOutcome) -> &BTreeMap<&'static str, u64>,
+) {
     let mut unchecked = BTreeSet::from_iter(METHODS.iter().map(rpc_name));
     for CheckedElsewhere { rpc, reason, file, test } in CHECKED_ELSEWHERE {
         assert!(unchecked.remove(rpc), "the server has no method {rpc}");
         assert!(read(file).contains(test), "{rpc} needs a test in {file}, because {reason}");
     }
-    for seed in 2..=10 {
-        let outcome = run(&Settings::only(seed, &CLIENTS));
+    for seed in 2..=30 {
+        let outcome = run(&Settings::only(seed, features));
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}: {}", outcome.plan);
-        unchecked.retain(|rpc| !outcome.checked_rpcs.contains_key(rpc.as_str()));
+        unchecked.retain(|rpc| !checked(&outcome).contains_key(rpc.as_str()));
         if unchecked.is_empty() {
             break;
         }
