@@ -69,6 +69,18 @@ async fn a_pod_keeps_its_finalizer_while_admission_denies_the_status_of_its_job(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pod_that_is_created_after_its_job_has_ended_loses_its_finalizer() {
+    let (server, mut job) = (start(json!([])), owner());
+    server.on(PATCH_POD, &[object("p", json!({}))]);
+    job["status"] = json!({"conditions": [{"type": "Complete", "status": "True"}]});
+    server.cache::<Job>(json!([job]));
+    server.run_for(5).await;
+    server.cache::<Pod>(json!([succeeded_pod()]));
+    server.run_for(5).await;
+    assert_eq!(server.sent(PATCH_POD).len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_recreated_owner_does_not_wait_for_the_pods_of_its_predecessor() {
     let server = start(json!([]));
     for uid in ["old", "new"] {

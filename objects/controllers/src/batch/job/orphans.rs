@@ -63,12 +63,18 @@ impl Orphans {
 
     fn pod_changed(&self, change: &Change<Pod>) {
         let pod = change.object();
-        // Only check pods that are being deleted or have no controller. The Job of any other pod
-        // may simply not be in the cache yet.
-        let may_be_orphan =
-            is_being_deleted(&pod.metadata) || controller_of(&pod.metadata).is_none();
-        if may_be_orphan && has_finalizer(pod) && !matches!(change, Change::Deleted(_)) {
-            self.queue.add(ObjectKey::of(&**pod));
+        if !has_finalizer(pod) || matches!(change, Change::Deleted(_)) {
+            return;
+        }
+        // A missing Job may simply not be in the cache yet. A creation that has timed out can take
+        // effect after its Job has ended.
+        let key = ObjectKey::of(&**pod);
+        let is_over = |owner: &OwnerReference| {
+            let job = self.jobs.get(&ObjectKey::new(&key.namespace, &owner.name));
+            job.is_some_and(|it| it.metadata.uid.as_ref() == Some(&owner.uid) && has_ended(&it))
+        };
+        if is_being_deleted(&pod.metadata) || controller_of(&pod.metadata).is_none_or(is_over) {
+            self.queue.add(key);
         }
     }
 
