@@ -253,7 +253,8 @@ impl Follower {
                 led_at = Instant::now();
             }
             let renewal = async {
-                let link = self.link().await?;
+                let mut link = self.link().await?;
+                link.successor_id = self.settings.cluster_id;
                 // A member that is cut off may have missed a switch back, so it takes on no new
                 // lease.
                 let mut ids = link.leases().await?;

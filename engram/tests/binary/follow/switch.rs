@@ -67,7 +67,7 @@ async fn a_former_primary_accepts_no_writes_until_a_switch_back_or_a_forced_prom
     source.until_equal(&front).await;
     source.process.kill().await;
     source.start_again("").await;
-    for words in ["put a 2", "del a", "lease grant 5"] {
+    for words in ["put a 2", "del a", "lease grant 5", "lease keep-alive --once 7"] {
         source.fails(words, "another cluster has taken over").await;
     }
     source.until("follow status", "former primary").await;

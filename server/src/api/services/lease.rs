@@ -199,7 +199,7 @@ async fn renew(
             }
         }
     }
-    match renew_authorized(member, queue, &batch.ids).await {
+    match renew_authorized(member, caller, queue, &batch.ids).await {
         Ok(ttls) => batch.ttls = ttls,
         Err(error) => batch.error = Some(error.into()),
     }
@@ -222,16 +222,17 @@ async fn authorize_renewal(
 
 async fn renew_authorized(
     member: &Member,
+    caller: &Caller,
     queue: &ForwardQueue,
     ids: &[i64],
 ) -> Result<Vec<i64>, ServeError> {
     if ids.len() > 1 && !member.follower.is_active() {
-        return member.leases().keep_alive(member, queue, ids).await;
+        return member.leases().keep_alive(member, caller, queue, ids).await;
     }
     let mut ttls = Vec::new();
     for &id in ids {
         let locally = || async {
-            let ttl = member.leases().keep_alive(member, queue, &[id]).await?[0];
+            let ttl = member.leases().keep_alive(member, caller, queue, &[id]).await?[0];
             Ok(LeaseKeepAliveResponse { header: None, id, ttl })
         };
         let request = LeaseKeepAliveRequest { id };

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use proto::etcdserverpb::{
-    LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
-    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
+    AlarmMember, AlarmType, LeaseCheckpoint, LeaseCheckpointRequest, LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use proto::status::EtcdError;
 use raft_proto::log::command;
@@ -20,13 +20,15 @@ use raft_proto::peer::{
     AskLeaderRequest, AskLeaderResponse, Inquiry, Refusal, RenewLeasesRequest, RenewLeasesResponse,
     Report,
 };
-use store::LeaseId;
+use store::limits::SUCCESSION_VERSION;
+use store::{LeaseId, MemberId};
 
 use super::deadlines::Renewal;
 use super::succession::may_rely_on_leader_lease;
 use super::{ForwardQueue, LeaseExpiry};
 use crate::limits::LEASE_RENEWAL_BATCH_MAX;
 use crate::member::Member;
+use crate::member::auth::Caller;
 use crate::member::error::ServeError;
 
 /// The delay before a member retries forwarding a request to the leader. *Source*: etcd.
@@ -66,30 +68,36 @@ impl LeaseExpiry {
     /// Renews leases, locally or through the leader. Returns the TTL of each lease in seconds, or 0
     /// if it does not exist.
     ///
-    /// *Shape*: `ids` has at most [`renewal_batch_max`] items.
+    /// *Shape*: `ids` has at most [`renewal_batch_max`] items. *Errors*: a former primary
+    /// acknowledges only the renewals of its successor, which decides when a lease ends.
     pub(crate) async fn keep_alive(
         &self,
         member: &Member,
+        caller: &Caller,
         queue: &ForwardQueue,
         ids: &[i64],
     ) -> Result<Vec<i64>, ServeError> {
         let attempt = || async move {
             match self.renew_locally(member, ids).await {
                 Err(LeaseRequestError::NotLeading) => {}
-                result => return result,
+                result => return Ok((result?, is_superseded(member))),
             }
             let forwarded = match *ids {
                 [id] => LeaderRequest::LeaseKeepAlive(LeaseKeepAliveRequest { id }),
                 _ => LeaderRequest::RenewLeases(RenewLeasesRequest { ids: ids.to_vec() }),
             };
-            let ttls = match queue.forward(member, forwarded).await {
-                Some(LeaderResponse::LeaseKeepAlive(result)) => vec![result.ttl],
-                Some(LeaderResponse::RenewLeases(result)) => result.ttls,
+            let renewed = match queue.forward(member, forwarded).await {
+                Some(LeaderResponse::LeaseKeepAlive(result)) => (vec![result.ttl], false),
+                Some(LeaderResponse::RenewLeases(result)) => (result.ttls, result.is_superseded),
                 _ => return Err(LeaseRequestError::NotLeading),
             };
-            if ttls.len() == ids.len() { Ok(ttls) } else { Err(LeaseRequestError::NotLeading) }
+            Some(renewed).filter(|it| it.0.len() == ids.len()).ok_or(LeaseRequestError::NotLeading)
         };
-        retry_until_timeout(member, attempt).await
+        let (ttls, is_superseded) = retry_until_timeout(member, attempt).await?;
+        if is_superseded && caller.successor_id() == 0 {
+            return Err(EtcdError::FormerPrimary.into());
+        }
+        Ok(ttls)
     }
 
     /// Returns the remaining TTL of a lease, locally or from the leader. The caller fills in the
@@ -350,6 +358,10 @@ async fn respond(
     match forwarded {
         Some(LeaderRequest::LeaseKeepAlive(request)) => {
             let ttl = member.leases().renew_locally(member, &[request.id]).await?[0];
+            if is_superseded(member) {
+                let response = RenewLeasesResponse { ttls: vec![ttl], is_superseded: true };
+                return Ok(LeaderResponse::RenewLeases(response));
+            }
             let header = None;
             Ok(LeaderResponse::LeaseKeepAlive(LeaseKeepAliveResponse {
                 header,
@@ -359,7 +371,8 @@ async fn respond(
         }
         Some(LeaderRequest::RenewLeases(request)) => {
             let ttls = member.leases().renew_locally(member, &request.ids).await?;
-            Ok(LeaderResponse::RenewLeases(RenewLeasesResponse { ttls }))
+            let is_superseded = is_superseded(member);
+            Ok(LeaderResponse::RenewLeases(RenewLeasesResponse { ttls, is_superseded }))
         }
         Some(LeaderRequest::LeaseTimeToLive(request)) => {
             let result = member.leases().time_to_live_locally(member, &request).await?;
@@ -367,6 +380,22 @@ async fn respond(
         }
         _ => Ok(rejection(Reason::Unspecified, "unknown type of forwarded request")),
     }
+}
+
+/// Returns whether the cluster has a successor, or the fence of a switch: a CORRUPT alarm that
+/// names no member. The leader decides this, because a follower may lag for longer than a TTL.
+fn is_superseded(member: &Member) -> bool {
+    let reader = member.reader();
+    let is_fence = |alarm: &AlarmMember| {
+        let id = MemberId(alarm.member_id);
+        alarm.alarm() == AlarmType::Corrupt
+            && id.0 != 0
+            && !reader.is_removed(id)
+            && member.consensus().members().iter().all(|it| it.id != id)
+    };
+    // Order: the successor is recorded before the fence is lifted.
+    reader.state_machine_version() >= SUCCESSION_VERSION
+        && (reader.alarms().iter().any(is_fence) || reader.follow_state().successor_id != 0)
 }
 
 fn error_response(failure: LeaseRequestError) -> LeaderResponse {
