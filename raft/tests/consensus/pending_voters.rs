@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use raft_proto::log::command::Request;
+use raft_proto::log::{Command, StateMachineVersion};
 use store::MemberId;
 
 use crate::cluster::{TestCluster, eventually, sleep_virtual};
@@ -45,6 +47,25 @@ async fn single_member_keeps_serving_while_a_second_voter_is_pending() {
     cluster.kill(second).await;
     sleep_virtual(Duration::from_secs(3)).await;
     assert!(!cluster.consensus(0).leadership().is_leader);
+}
+
+#[tokio::test(start_paused = true)]
+async fn voter_that_never_starts_blocks_another_addition_but_not_that_of_a_repair() {
+    let cluster = TestCluster::started(2).await;
+    let leader = cluster.consensus(cluster.leader().await);
+    sleep_virtual(Duration::from_secs(10)).await;
+    let add = |id| {
+        let peer_urls = vec![format!("http://added{id}:2380")];
+        leader.change_members(MemberChange::AddVoter { id: MemberId(id), peer_urls })
+    };
+    add(7).await.expect("added");
+    assert_eq!(add(8).await, Err(MembershipError::QuorumUnreachable));
+    let raise = StateMachineVersion { version: store::limits::CONTROLS_VERSION };
+    let repair = proto::admin::Repair { sequence: 1, new_id: 8, ..Default::default() };
+    for request in [Request::StateMachineVersion(raise), Request::Repair(repair)] {
+        leader.propose(Command { header: None, request: Some(request) }).await.expect("accepted");
+    }
+    add(8).await.expect("added");
 }
 
 #[tokio::test(start_paused = true)]

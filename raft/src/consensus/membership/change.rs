@@ -115,7 +115,8 @@ impl Consensus {
         let config = &self.core.config;
         let metrics = &self.core.metrics.borrow_watched();
         let (rules, lease) = (config.rules, config.timing.lease());
-        let reach = VoterReach { metrics, survey: &survey, rules, lease };
+        let repaired_id = self.core.reader.repair().map(|it| it.new_id);
+        let reach = VoterReach { metrics, survey: &survey, rules, lease, repaired_id };
         let mut draft = MembershipDraft::from_metrics(metrics);
         let since = *metrics.membership_config.log_id();
         let mut new_voter = None;

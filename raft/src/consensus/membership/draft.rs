@@ -47,7 +47,9 @@ impl MembershipDraft {
         peer_urls: &[String],
         as_voter: bool,
     ) -> Result<(), MembershipError> {
-        reach.check_added(&self.listed_voters)?;
+        // A repair has removed a voter already, so a pending voter must not keep it from returning.
+        let is_repair = reach.repaired_id == Some(id.0);
+        reach.check_added(if is_repair { &self.voters } else { &self.listed_voters })?;
         if self.nodes.contains_key(&id.0) {
             return Err(MembershipError::IdExists);
         }

@@ -26,6 +26,8 @@ pub(crate) struct VoterReach<'a> {
     pub(crate) survey: &'a MemberSurvey,
     pub(crate) rules: MembershipRules,
     pub(crate) lease: Duration,
+    /// The new ID of the member in the latest repair.
+    pub(crate) repaired_id: Option<u64>,
 }
 
 /// Returns the number of voters that form a majority.

@@ -282,7 +282,12 @@ impl SelfRepair {
     fn contacts_of(&self, member: &Member) -> RepairContacts {
         let members = member.consensus.members();
         if members.is_empty() {
-            return self.stored_contacts();
+            // A wiped member can join again through a peer that has never seen it. The leader would
+            // take its new data directory for that of a restored member.
+            let is_empty =
+                member.consensus.last_log_id().index == 0 && member.reader.damage().is_none();
+            let stored = self.stored_contacts();
+            return if is_empty { RepairContacts { member_id: 0, ..stored } } else { stored };
         }
         let others = members.into_iter().filter(|it| it.id.0 != member.ids.member_id);
         RepairContacts {
