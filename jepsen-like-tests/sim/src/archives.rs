@@ -13,7 +13,7 @@
 //!
 //! Must not know: which faults strike the members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -119,7 +119,10 @@ impl ArchiveDriver {
         let world = Arc::clone(&self.cluster.world);
         while !self.is_healed.load(Ordering::Relaxed) {
             self.step_writers().await;
-            self.indexes.push((Instant::now(), world.ledger.lock().newest_index()));
+            // The ledger learns late of an entry that changes nothing.
+            let applied = self.writers.values().map(|it| it.0.process.reader().applied_index());
+            let index = applied.fold(world.ledger.lock().newest_index(), u64::max);
+            self.indexes.push((Instant::now(), index));
             self.disturb();
             if self.dice.chance(200) {
                 self.take_sample();
@@ -257,7 +260,9 @@ impl ArchiveDriver {
             match fetch(timeline, Target::Exact(at.index, at.revision)) {
                 Ok(state) => {
                     expected.compare(&state)?;
-                    check_time_of(&archive, timeline, state.position)?;
+                    if self.has_one_writer(state.position.index) {
+                        check_time_of(&archive, timeline, state.position)?;
+                    }
                 }
                 // The point is before the first snapshot, or only a late snapshot precedes it.
                 Err(ArchiveError::Invalid(_) | ArchiveError::Damaged { .. }) => {}
@@ -265,6 +270,16 @@ impl ArchiveDriver {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether only one folder has an entry. Each writer gives an entry its own time here.
+    fn has_one_writer(&self, index: u64) -> bool {
+        let find_folder = |path: String| {
+            let (folder, name) = path.split_once("/batches/").or(path.split_once("/changes/"))?;
+            let [start, end] = [0, 3].map(|at| name.split('-').nth(at)?.parse::<u64>().ok());
+            (start? < index && index <= end?).then(|| folder.to_owned())
+        };
+        BTreeSet::from_iter(self.bucket.files().into_keys().filter_map(find_folder)).len() == 1
     }
 
     fn check_retention(&mut self, all: &[Timeline]) -> Result<()> {

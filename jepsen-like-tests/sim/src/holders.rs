@@ -130,6 +130,15 @@ impl Holder {
         }
     }
 
+    /// Like [`Self::member`], but at times returns a member of the source, whatever its role.
+    async fn member_of_either_side(&mut self) -> Arc<SimProcess> {
+        let source = self.cluster.fenced_source().filter(|_| self.dice.chance(300));
+        match source.and_then(|it| it.process(self.dice.below(it.size()))) {
+            Some(process) => process,
+            None => self.member().await,
+        }
+    }
+
     async fn await_response<T>(
         &mut self,
         process: &SimProcess,
@@ -182,7 +191,7 @@ impl Holder {
 
     /// Renews the lease over one stream, until the stream fails or the holder decides to stop.
     async fn renew(&mut self, held: HeldLease) -> After {
-        let process = self.member().await;
+        let process = self.member_of_either_side().await;
         let (sender, requests) = mpsc::unbounded_channel();
         let requests = stream::unfold(requests, |mut requests| async move {
             requests.recv().await.map(|request| (request, requests))
@@ -228,7 +237,7 @@ impl Holder {
             }
             let ttl = Duration::from_secs(response.ttl.unsigned_abs());
             let noted = self.world().leases.lock().renewed(held.id, sent, ttl);
-            self.world().check_response("Lease/LeaseKeepAlive", noted);
+            process.observer.world.check_response("Lease/LeaseKeepAlive", noted);
             match self.dice.below(10) {
                 0 => return After::LetGo,
                 1 | 2 => return After::Renew,
@@ -280,7 +289,7 @@ impl Holder {
     /// Queries the lease's remaining TTL, and checks that it does not exceed the granted TTL plus a
     /// new leader's extension.
     async fn check_remaining_ttl(&mut self, held: HeldLease) {
-        let process = self.member().await;
+        let process = self.member_of_either_side().await;
         let floor = self.world().ledger.lock().newest();
         let request = LeaseTimeToLiveRequest { id: held.id, keys: true };
         let mut leases = process.leases();
@@ -291,12 +300,19 @@ impl Holder {
         };
         let (rest, keys) = (response.ttl, response.keys.len());
         self.trace(&process, format_args!("{} has {rest} s and {keys} keys", held.id));
+        // The replay reaches a former primary late, and grants an ended lease there for a minute.
+        let reader = process.reader();
+        let is_unreplayed = rest < 0 || response.granted_ttl == 60;
+        let may_be_former = reader.follow_state().sequence > 0 || !reader.alarms().is_empty();
+        if process.observer.world.is_source && may_be_former && is_unreplayed {
+            return;
+        }
         if rest < 0 {
             let checked = self.world().leases.lock().reported_gone(held.id);
             return self.check(&process, checked);
         }
         let checked = self.check_live_lease(held, floor, &response);
-        self.world().check_response("Lease/LeaseTimeToLive", checked);
+        process.observer.world.check_response("Lease/LeaseTimeToLive", checked);
     }
 
     fn check_live_lease(

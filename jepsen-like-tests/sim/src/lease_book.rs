@@ -124,6 +124,8 @@ impl LeaseBook {
     /// Checks that a lease has really ended, after a member reported to a client that it is gone.
     pub(crate) fn reported_gone(&self, id: i64) -> Result<()> {
         match self.leases.get(&id) {
+            // A lease ends in the source before it ends in the copy.
+            Some(noted) if self.has_source && noted.revoke_requested => Ok(()),
             Some(noted) if self.has_source && Instant::now() >= noted.promised => Ok(()),
             Some(noted) if (noted.seen || self.has_source) && noted.ended.is_none() => {
                 Err(anyhow!("lease {id} is live, but was reported as expired"))

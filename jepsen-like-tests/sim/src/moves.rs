@@ -51,6 +51,8 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
     source.lost_per_mille.store(*dice.pick(&[0, 0, 2, 10]), Ordering::Relaxed);
     let faults = operate_source(source, dice.chance(400));
     let switches = timeout(plan.chaos, async {
+        // Many runs lose the way back, so the source's own clients need time before that.
+        clock::pass(plan.chaos * *dice.pick(&[0, 1, 2]) / 4).await;
         loop {
             let action = *dice.pick(&[Action::Switch, Action::SwitchBack]);
             drop(tokio::join!(request(cluster, action, &mut dice), interrupt_switch(cluster)));

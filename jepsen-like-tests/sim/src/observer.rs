@@ -44,7 +44,7 @@ const DURABILITY_SAMPLE_PER_MILLE: u32 = 60;
 /// Checks the applied state, published events, votes and errors of one member process against the
 /// simulation's invariants. A restarted member gets a new observer.
 pub(crate) struct Observer {
-    world: Arc<SimWorld>,
+    pub(crate) world: Arc<SimWorld>,
     disks: Arc<Disks>,
     /// The identity of the observed process: the member's slot index and its start count.
     pub(crate) process: ProcessName,

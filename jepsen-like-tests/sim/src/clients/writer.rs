@@ -62,6 +62,11 @@ impl KeyClient {
             match self.rpc.dice.below(130) {
                 0..40 if is_extra && world.has(Feature::Ranges) => self.use_ranges().await,
                 0..60 if is_extra => self.send(Request::RequestRange(requests::range(&key))).await,
+                75..87 if world.is_source => {
+                    let key = ranges::key(self.rpc.dice.below(ranges::KEYS));
+                    let request = pb::DeleteRangeRequest { key, ..Default::default() };
+                    self.send(Request::RequestDeleteRange(request)).await;
+                }
                 60..87 if is_extra => self.write_many().await,
                 0..30 => self.read(key).await,
                 30..55 => self.write(key).await,

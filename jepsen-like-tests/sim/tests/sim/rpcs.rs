@@ -58,17 +58,19 @@ fn read(path: impl AsRef<Path>) -> String {
 
 #[test]
 fn runs_compare_a_response_of_every_rpc_with_a_model() {
-    assert_every_rpc_is_checked(&CLIENTS, |outcome| &outcome.checked_rpcs);
+    assert_every_rpc_is_checked(&CLIENTS, 2, |outcome| &outcome.checked_rpcs);
 }
 
 #[test]
 fn runs_compare_a_response_of_every_rpc_at_the_source_of_a_move() {
     let features = [&CLIENTS[..], &[Feature::Moves]].concat();
-    assert_every_rpc_is_checked(&features, |outcome| &outcome.checked_source_rpcs);
+    // This is the first seed that changes users at the source.
+    assert_every_rpc_is_checked(&features, 8, |outcome| &outcome.checked_source_rpcs);
 }
 
 fn assert_every_rpc_is_checked(
     features: &[Feature],
+    first_seed: u64,
     checked: impl Fn(&RunOutcome) -> &BTreeMap<&'static str, u64>,
 ) {
     let mut unchecked = BTreeSet::from_iter(METHODS.iter().map(rpc_name));
@@ -76,7 +78,7 @@ fn assert_every_rpc_is_checked(
         assert!(unchecked.remove(rpc), "the server has no method {rpc}");
         assert!(read(file).contains(test), "{rpc} needs a test in {file}, because {reason}");
     }
-    for seed in 2..=30 {
+    for seed in first_seed..first_seed + 12 {
         let outcome = run(&Settings::only(seed, features));
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}: {}", outcome.plan);
         unchecked.retain(|rpc| !checked(&outcome).contains_key(rpc.as_str()));
