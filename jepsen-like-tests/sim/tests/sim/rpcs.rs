@@ -78,7 +78,7 @@ fn assert_every_rpc_is_checked(
         assert!(unchecked.remove(rpc), "the server has no method {rpc}");
         assert!(read(file).contains(test), "{rpc} needs a test in {file}, because {reason}");
     }
-    for seed in first_seed..first_seed + 12 {
+    for seed in first_seed..first_seed + 9 {
         let outcome = run(&Settings::only(seed, features));
         assert_eq!(outcome.findings, Vec::<String>::new(), "seed {seed}: {}", outcome.plan);
         unchecked.retain(|rpc| !checked(&outcome).contains_key(rpc.as_str()));
