@@ -9,7 +9,7 @@ use store::MemberId;
 
 use crate::cluster::{TestCluster, eventually, sleep_virtual};
 use crate::membership::prepare_joining_member;
-use engram_raft::{ClusterMember, MemberChange, MembershipError};
+use engram_raft::{ClusterMember, Consensus, MemberChange, MembershipError};
 
 /// Returns the member with this ID from the member list of the node at the given index.
 fn find_member(cluster: &TestCluster, observer: usize, id: MemberId) -> Option<ClusterMember> {
@@ -60,12 +60,34 @@ async fn voter_that_never_starts_blocks_another_addition_but_not_that_of_a_repai
     };
     add(7).await.expect("added");
     assert_eq!(add(8).await, Err(MembershipError::QuorumUnreachable));
+    record_repair(leader, 0, 8).await;
+    add(8).await.expect("added");
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_that_never_start_block_a_removal_but_not_that_of_a_repair() {
+    let cluster = TestCluster::started(3).await;
+    let index = cluster.leader().await;
+    let (leader, id) = (cluster.consensus(index), cluster.nodes[(index + 1) % 3].id);
+    sleep_virtual(Duration::from_secs(10)).await;
+    for id in [7, 8] {
+        let peer_urls = vec![format!("http://added{id}:2380")];
+        let add = MemberChange::AddVoter { id: MemberId(id), peer_urls };
+        leader.change_members(add).await.expect("added");
+    }
+    let remove = || leader.change_members(MemberChange::Remove { id });
+    assert_eq!(remove().await, Err(MembershipError::QuorumUnreachable));
+    record_repair(leader, id.0, 9).await;
+    remove().await.expect("removed");
+}
+
+async fn record_repair(leader: &Consensus, old_id: u64, new_id: u64) {
     let raise = StateMachineVersion { version: store::limits::CONTROLS_VERSION };
-    let repair = proto::admin::Repair { sequence: 1, new_id: 8, ..Default::default() };
+    let state = proto::admin::repair::State::Running.into();
+    let repair = proto::admin::Repair { sequence: 1, old_id, new_id, state, ..Default::default() };
     for request in [Request::StateMachineVersion(raise), Request::Repair(repair)] {
         leader.propose(Command { header: None, request: Some(request) }).await.expect("accepted");
     }
-    add(8).await.expect("added");
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,6 +13,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::raft::ClientWriteResponse;
 use openraft::{ChangeMembers, Precondition};
+use proto::admin::repair::State;
 use store::{LogId, MemberId};
 use tokio::time::Instant;
 
@@ -115,8 +116,9 @@ impl Consensus {
         let config = &self.core.config;
         let metrics = &self.core.metrics.borrow_watched();
         let (rules, lease) = (config.rules, config.timing.lease());
-        let repaired_id = self.core.reader.repair().map(|it| it.new_id);
-        let reach = VoterReach { metrics, survey: &survey, rules, lease, repaired_id };
+        let repair = self.core.reader.repair().filter(|it| it.state() == State::Running);
+        let repaired_ids = repair.map(|it| (it.old_id, it.new_id));
+        let reach = VoterReach { metrics, survey: &survey, rules, lease, repaired_ids };
         let mut draft = MembershipDraft::from_metrics(metrics);
         let since = *metrics.membership_config.log_id();
         let mut new_voter = None;

@@ -48,7 +48,7 @@ impl MembershipDraft {
         as_voter: bool,
     ) -> Result<(), MembershipError> {
         // A repair has removed a voter already, so a pending voter must not keep it from returning.
-        let is_repair = reach.repaired_id == Some(id.0);
+        let is_repair = reach.repaired_ids.is_some_and(|(_, new)| new == id.0);
         reach.check_added(if is_repair { &self.voters } else { &self.listed_voters })?;
         if self.nodes.contains_key(&id.0) {
             return Err(MembershipError::IdExists);
@@ -140,13 +140,15 @@ impl MembershipDraft {
         if self.nodes.remove(&id.0).is_none() {
             return Err(MembershipError::NotFound);
         }
-        if !self.voters.remove(&id.0) {
+        if !self.voters.contains(&id.0) {
             return Ok(());
         }
-        if self.voters.is_empty() {
+        if self.voters.len() == 1 {
             return Err(MembershipError::NotEnoughStarted);
         }
-        reach.check_removed(&self.listed_voters, id.0)?;
+        let is_repair = reach.repaired_ids.is_some_and(|(old, _)| old == id.0);
+        reach.check_removed(if is_repair { &self.voters } else { &self.listed_voters }, id.0)?;
+        self.voters.remove(&id.0);
         reach.check_quorum(&self.voters)
     }
 

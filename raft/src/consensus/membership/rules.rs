@@ -26,8 +26,8 @@ pub(crate) struct VoterReach<'a> {
     pub(crate) survey: &'a MemberSurvey,
     pub(crate) rules: MembershipRules,
     pub(crate) lease: Duration,
-    /// The new ID of the member in the latest repair.
-    pub(crate) repaired_id: Option<u64>,
+    /// The old and the new ID of the member in the running repair.
+    pub(crate) repaired_ids: Option<(u64, u64)>,
 }
 
 /// Returns the number of voters that form a majority.
