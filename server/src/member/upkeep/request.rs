@@ -286,8 +286,11 @@ impl SelfRepair {
             // take its new data directory for that of a restored member.
             let is_empty =
                 member.consensus.last_log_id().index == 0 && member.reader.damage().is_none();
-            let stored = self.stored_contacts();
-            return if is_empty { RepairContacts { member_id: 0, ..stored } } else { stored };
+            let mut stored = self.stored_contacts();
+            if is_empty {
+                (stored.member_id, stored.identities) = (0, Vec::new());
+            }
+            return stored;
         }
         let others = members.into_iter().filter(|it| it.id.0 != member.ids.member_id);
         RepairContacts {
