@@ -24,6 +24,8 @@ pub enum Promise {
     ResponsesMatchRevision,
     /// A watch begins at its requested start revision.
     WatchBegins,
+    /// A watch without a start revision begins after the revision in its first response.
+    WatchBeginsAfterCreation,
     /// A watch delivers every change, or reports that its revision was compacted.
     WatchComplete,
     /// A watch delivers each change once, in order and unaltered.
@@ -52,7 +54,7 @@ pub enum Promise {
 
 impl Promise {
     /// All guarantees, in declaration order.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::OneOrder,
         Self::StrictlySerializable,
         Self::WriteOnce,
@@ -61,6 +63,7 @@ impl Promise {
         Self::RevisionRises,
         Self::ResponsesMatchRevision,
         Self::WatchBegins,
+        Self::WatchBeginsAfterCreation,
         Self::WatchComplete,
         Self::WatchInOrder,
         Self::WatchWhole,
@@ -95,6 +98,9 @@ impl Promise {
                 "A response shows the store as of the response's revision"
             }
             Self::WatchBegins => "A watch begins at the revision that it was opened at",
+            Self::WatchBeginsAfterCreation => {
+                "A watch without a start revision begins after the revision of its creation"
+            }
             Self::WatchComplete => "A watch delivers every change, or reports a compaction",
             Self::WatchInOrder => "A watch delivers each change once, in order and unaltered",
             Self::WatchWhole => "A watch delivers the changes of one revision together",

@@ -72,6 +72,8 @@ pub struct WatchRecord {
     pub keys: KeyRange,
     /// The first revision that the watch must receive.
     pub start_revision: i64,
+    /// Whether the request named no revision, so that the start comes from the first response.
+    pub starts_at_creation: bool,
     /// All responses, in order of arrival.
     pub responses: Vec<ResponseRecord>,
     /// The revision up to which the watch must have received every change by its end, or 0 if its
@@ -83,11 +85,14 @@ impl WatchRecord {
     /// Returns the revision of the last change received, or 0 if there was none.
     #[must_use]
     pub fn last_revision(&self) -> i64 {
-        let changes = self.responses.iter().rev().find_map(|response| match &response.kind {
-            ResponseKind::Changes(changes) => changes.last(),
-            _ => None,
-        });
-        changes.map_or(0, |change| change.revision)
+        self.changes().next_back().map_or(0, |change| change.revision)
+    }
+
+    fn changes(&self) -> impl DoubleEndedIterator<Item = &StoreChange> {
+        self.responses.iter().flat_map(|response| match &response.kind {
+            ResponseKind::Changes(changes) => changes.as_slice(),
+            _ => &[],
+        })
     }
 }
 
@@ -95,6 +100,18 @@ impl WatchRecord {
 /// order.
 #[must_use]
 pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
+    let finding = check_responses(order, watch)?;
+    match watch.changes().next() {
+        // etcd's watches can begin early, which must not hide another violation.
+        Some(first) if watch.starts_at_creation && first.revision < watch.start_revision => {
+            check_responses(order, &WatchRecord { start_revision: first.revision, ..watch.clone() })
+                .or(Some(Finding { promise: Promise::WatchBeginsAfterCreation, ..finding }))
+        }
+        _ => Some(finding),
+    }
+}
+
+fn check_responses(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
     let mut cursor = WatchCursor {
         watch,
         expected: order
@@ -286,6 +303,7 @@ mod tests {
             member: "m1".into(),
             keys: KeyRange { from: String::new(), to: None },
             start_revision,
+            starts_at_creation: false,
             responses: kinds.iter().map(response).collect(),
             complete_to,
         }
@@ -361,6 +379,20 @@ mod tests {
         let record = WatchRecord { keys: of_no_key, ..watch(2, &covered, 0) };
         let finding = check(&order(), &record).expect("it is wrong");
         assert_eq!(finding.promise, Promise::ProgressCovers);
+    }
+
+    #[test]
+    fn change_from_before_the_creation_breaks_its_own_guarantee_and_hides_no_other() {
+        let violated = |starts_at_creation, changes: &[_]| {
+            let kinds = [ResponseKind::Created, response_of(changes)];
+            let record = WatchRecord { starts_at_creation, ..watch(5, &kinds, 5) };
+            check(&order(), &record).map(|finding| finding.promise)
+        };
+        let early = [(4, "a"), (4, "b"), (5, "a")];
+        assert_eq!(violated(true, &early), Some(Promise::WatchBeginsAfterCreation));
+        assert_eq!(violated(false, &early), Some(Promise::WatchBegins));
+        assert_eq!(violated(true, &[(3, "b"), (5, "a")]), Some(Promise::WatchComplete));
+        assert_eq!(violated(true, &[(5, "a")]), None);
     }
 
     #[test]

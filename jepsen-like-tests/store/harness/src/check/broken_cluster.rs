@@ -46,9 +46,13 @@ const ROUNDS_PER_CLEARING: u64 = 20;
 /// *Source*: in etcd 3.7.3, `IsTxnSerializable` in `server/etcdserver/txn/txn.go` is true for a
 /// transaction without operations, so a member compares its own old state. `Mutex.Lock` in
 /// `client/v3/concurrency/mutex.go`, which serves `Lock`, deletes its key after a failed wait
-/// without any condition, even if a repeated call holds the lock with that key by then.
-const NOT_PROMISED_BY_ETCD: [Promise; 2] =
-    [Promise::ComparisonIsCurrent, Promise::RepeatedLockExclusive];
+/// without any condition, even if a repeated call holds the lock with that key by then. `recvLoop`
+/// in `server/etcdserver/api/v3rpc/watch.go` reads the revision after it has added the watch.
+const NOT_PROMISED_BY_ETCD: [Promise; 3] = [
+    Promise::ComparisonIsCurrent,
+    Promise::RepeatedLockExclusive,
+    Promise::WatchBeginsAfterCreation,
+];
 
 /// The cluster to start and the faults to inject into it.
 #[derive(Debug, Clone)]

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use checkers::finding::Promise;
 use proto::etcdserverpb::{AuthenticateRequest, DeleteRangeRequest, RangeRequest};
 use rand::Rng as _;
 use services::etcdserverpb::auth_client::AuthClient;
@@ -140,8 +141,11 @@ async fn run_clients(
         let evidence = traffic.finish().await?;
         let gap_ns = report.count(&evidence);
         report.plot_errors(&load);
-        report.checked.extend(judge::checked_promises(&evidence));
-        let findings = judge::findings(evidence);
+        // The endpoints may belong to etcd, which does not give this guarantee.
+        let applies = |promise: &Promise| *promise != Promise::WatchBeginsAfterCreation;
+        report.checked.extend(judge::checked_promises(&evidence).filter(applies));
+        let mut findings = judge::findings(evidence);
+        findings.retain(|finding| applies(&finding.promise));
         let round = RoundReport {
             name: format!("part {}", number + 1),
             action: "clients at work".to_owned(),

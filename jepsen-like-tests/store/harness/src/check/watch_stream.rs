@@ -100,9 +100,14 @@ impl WatchStream {
     }
 
     fn add(&mut self, keys: KeyRange, start_revision: i64) {
-        let member = self.member.clone();
-        let responses = Vec::new();
-        self.records.push(WatchRecord { member, keys, start_revision, responses, complete_to: 0 });
+        self.records.push(WatchRecord {
+            member: self.member.clone(),
+            keys,
+            start_revision,
+            starts_at_creation: start_revision == 0,
+            responses: Vec::new(),
+            complete_to: 0,
+        });
     }
 }
 
@@ -196,6 +201,7 @@ mod tests {
             member: "m1".into(),
             keys: prefix_range(""),
             start_revision: 0,
+            starts_at_creation: true,
             responses: Vec::new(),
             complete_to: 0,
         };
