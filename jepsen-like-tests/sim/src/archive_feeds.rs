@@ -17,8 +17,7 @@ use store::{AppliedBatch, Revision};
 use tokio::time::Instant;
 
 use crate::features::Feature;
-use crate::observer::ProcessName;
-use crate::world::SimWorld;
+use crate::observer::Observer;
 
 /// The true Unix time at the start of a run. It is in the past, so no reader takes it for wrong.
 pub(crate) const START_MS: i64 = 1_600_000_000_000;
@@ -43,9 +42,9 @@ impl ArchiveFeeds {
     /// Returns a function that makes a new process record its changes, if the run has archives.
     pub(crate) fn attach(
         &self,
-        world: &SimWorld,
-        process: ProcessName,
+        observer: &Arc<Observer>,
     ) -> impl FnOnce(Arc<dyn Publisher>) -> Arc<dyn Publisher> + use<> {
+        let (world, process) = (&observer.world, observer.process);
         let recorder = world.has(Feature::Archives).then(|| {
             let bytes_max = *world.dice(&format!("buffer of {process}")).pick(&[20_000, 1 << 24]);
             let clock = Arc::new(WallClock { began: self.began, error_ms: 0.into() });
@@ -53,14 +52,16 @@ impl ArchiveFeeds {
             self.feeds.lock().insert(process.member, ArchiveFeed { buffer: buffer.clone(), clock });
             ChangeRecorder::with_buffers(vec![buffer])
         });
+        let observer = Arc::clone(observer);
         move |inner| match recorder {
-            Some(recorder) => Arc::new(RecordingPublisher { recorder, inner }),
+            Some(recorder) => Arc::new(RecordingPublisher { observer, recorder, inner }),
             None => inner,
         }
     }
 }
 
 struct RecordingPublisher {
+    observer: Arc<Observer>,
     recorder: ChangeRecorder,
     inner: Arc<dyn Publisher>,
 }
@@ -75,7 +76,10 @@ impl Publisher for RecordingPublisher {
     }
 
     fn advanced(&self, position: Position, step: StateStep<'_>) {
-        self.recorder.record(position, step);
+        // The tasks of a dead process still run, and commit entries that its disk has lost.
+        if !self.observer.is_dead() {
+            self.recorder.record(position, step);
+        }
         self.inner.advanced(position, step);
     }
 }

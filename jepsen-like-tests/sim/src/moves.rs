@@ -41,8 +41,13 @@ pub(crate) async fn prepare(cluster: &Arc<SimCluster>, plan: &SimPlan) {
 }
 
 /// Runs the source, its faults and the operator for the time of the faults.
-pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
-    let Some(source) = &cluster.source else { return };
+///
+/// Returns the work that remains for the source's operators, which clients could starve.
+pub(crate) async fn run(
+    cluster: &Arc<SimCluster>,
+    plan: &SimPlan,
+) -> Option<impl Future<Output = ()>> {
+    let source = cluster.source.as_ref()?;
     let mut dice = cluster.world.dice("moves");
     if source.cluster.running().is_empty() {
         source.lost_per_mille.store(1000, Ordering::Relaxed);
@@ -63,13 +68,17 @@ pub(crate) async fn run(cluster: &Arc<SimCluster>, plan: &SimPlan) {
         }
     });
     let end = Instant::now() + plan.chaos;
-    let _ = tokio::join!(faults, switches, cut_members(cluster, source, end));
+    let (remaining, ..) = tokio::join!(faults, switches, cut_members(cluster, source, end));
     source.lost_per_mille.store(0, Ordering::Relaxed);
     cluster.network.restore_all_links();
+    remaining
 }
 
 /// Changes the members and alarms of the source for the time of the faults.
-async fn operate_source(SimSource { cluster, plan, .. }: &SimSource, has_faults: bool) {
+async fn operate_source(
+    SimSource { cluster, plan, .. }: &SimSource,
+    has_faults: bool,
+) -> Option<impl Future<Output = ()>> {
     let changes = operator::start(cluster, plan).await;
     let alarms = space_alarms::start(cluster, plan);
     let mut nemesis = Nemesis::new(cluster, plan);
@@ -80,8 +89,10 @@ async fn operate_source(SimSource { cluster, plan, .. }: &SimSource, has_faults:
     changes.pause();
     alarms.pause();
     nemesis.heal().await;
-    space_alarms::finish(alarms).await;
-    operator::finish(changes).await;
+    Some(async {
+        space_alarms::finish(alarms).await;
+        operator::finish(changes).await;
+    })
 }
 
 /// Cuts one member at a time off from the source.

@@ -183,7 +183,7 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
     let alarms = space_alarms::start(cluster, plan);
     let switches = administrator::start(cluster, plan);
     let mut nemesis = Nemesis::new(cluster, plan);
-    tokio::join!(
+    let (.., source_work) = tokio::join!(
         nemesis.inject_faults(),
         stalls::disturb(cluster, plan.chaos),
         churn::hand_over_repeatedly(cluster, load, plan.chaos),
@@ -198,6 +198,9 @@ async fn run_phases(cluster: &Arc<SimCluster>, plan: &SimPlan, load: &Arc<SimLoa
         nemesis.heal().await;
         // With the smallest limits, the clients alone can keep a cluster overloaded.
         load.enter(LoadPhase::Paused);
+        if let Some(work) = source_work {
+            work.await;
+        }
         space_alarms::finish(alarms).await;
         administrator::finish(cluster, switches).await;
     };

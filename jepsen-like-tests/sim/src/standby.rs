@@ -82,6 +82,9 @@ pub(crate) async fn lose_source(cluster: &Arc<SimCluster>) {
     let Some(source) = cluster.source.as_deref() else { return };
     let (world, mut dice) = (&cluster.world, cluster.world.dice("loss of the source"));
     let phase = StandbyPhase { cluster, source, end: Instant::now(), has_odd_member: false };
+    let are_members = || cluster.running().iter().all(|it| cluster.members().contains(it));
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    eventually(cluster, deadline, "a removed member still runs", are_members).await;
     let leader = cluster.leader().filter(|_| cluster.running().len() > 1);
     source.cut_members.lock().extend(leader);
     for member in cluster.running().into_iter().filter(|it| Some(*it) != leader) {

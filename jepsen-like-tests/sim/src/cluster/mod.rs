@@ -469,7 +469,7 @@ impl SimCluster {
         };
         let mut clock_dice = self.world.dice(&format!("clock of {}", observer.process));
         let wrapper = Arc::clone(observer);
-        let record = self.archive_feeds.attach(&self.world, observer.process);
+        let record = self.archive_feeds.attach(observer);
         let cluster = Arc::downgrade(self);
         let is_damaged = move || cluster.upgrade().is_some_and(|it| it.is_sender_damaged(member));
         let faults = EngineFaults { flushes, loss, is_damaged: Box::new(is_damaged) };
