@@ -72,8 +72,8 @@ pub struct WatchRecord {
     pub keys: KeyRange,
     /// The first revision that the watch must receive.
     pub start_revision: i64,
-    /// Whether the request named no revision, so that the start comes from the first response.
-    pub starts_at_creation: bool,
+    /// If the request named no start revision: a revision that the member had before the request.
+    pub requested_after: Option<i64>,
     /// All responses, in order of arrival.
     pub responses: Vec<ResponseRecord>,
     /// The revision up to which the watch must have received every change by its end, or 0 if its
@@ -101,9 +101,12 @@ impl WatchRecord {
 #[must_use]
 pub fn check(order: &[StoreChange], watch: &WatchRecord) -> Option<Finding> {
     let finding = check_responses(order, watch)?;
+    let is_concurrent = |revision| {
+        revision < watch.start_revision && watch.requested_after.is_some_and(|it| it < revision)
+    };
     match watch.changes().next() {
         // etcd's watches can begin early, which must not hide another violation.
-        Some(first) if watch.starts_at_creation && first.revision < watch.start_revision => {
+        Some(first) if is_concurrent(first.revision) => {
             check_responses(order, &WatchRecord { start_revision: first.revision, ..watch.clone() })
                 .or(Some(Finding { promise: Promise::WatchBeginsAfterCreation, ..finding }))
         }
@@ -303,7 +306,7 @@ mod tests {
             member: "m1".into(),
             keys: KeyRange { from: String::new(), to: None },
             start_revision,
-            starts_at_creation: false,
+            requested_after: None,
             responses: kinds.iter().map(response).collect(),
             complete_to,
         }
@@ -383,16 +386,17 @@ mod tests {
 
     #[test]
     fn change_from_before_the_creation_breaks_its_own_guarantee_and_hides_no_other() {
-        let violated = |starts_at_creation, changes: &[_]| {
+        let violated = |requested_after, changes: &[_]| {
             let kinds = [ResponseKind::Created, response_of(changes)];
-            let record = WatchRecord { starts_at_creation, ..watch(5, &kinds, 5) };
+            let record = WatchRecord { requested_after, ..watch(5, &kinds, 5) };
             check(&order(), &record).map(|finding| finding.promise)
         };
         let early = [(4, "a"), (4, "b"), (5, "a")];
-        assert_eq!(violated(true, &early), Some(Promise::WatchBeginsAfterCreation));
-        assert_eq!(violated(false, &early), Some(Promise::WatchBegins));
-        assert_eq!(violated(true, &[(3, "b"), (5, "a")]), Some(Promise::WatchComplete));
-        assert_eq!(violated(true, &[(5, "a")]), None);
+        assert_eq!(violated(Some(3), &early), Some(Promise::WatchBeginsAfterCreation));
+        assert_eq!(violated(Some(4), &early), Some(Promise::WatchBegins));
+        assert_eq!(violated(None, &early), Some(Promise::WatchBegins));
+        assert_eq!(violated(Some(2), &[(3, "b"), (5, "a")]), Some(Promise::WatchComplete));
+        assert_eq!(violated(Some(2), &[(5, "a")]), None);
     }
 
     #[test]

@@ -155,7 +155,7 @@ impl WatchStreamModel {
         let record = WatchRecord {
             member: self.member.clone(),
             keys: KeyRange { from: text(&request.key), to: Some(text(&request.range_end)) },
-            starts_at_creation: request.start_revision == 0,
+            requested_after: None,
             start_revision: if request.start_revision > 0 {
                 request.start_revision
             } else {

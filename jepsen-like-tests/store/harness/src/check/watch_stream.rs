@@ -12,9 +12,12 @@ use bytes::Bytes;
 use checkers::history::StoreChange;
 use checkers::watch_record::{KeyRange, ResponseKind, ResponseRecord, WatchRecord};
 use proto::etcdserverpb::watch_request::RequestUnion;
-use proto::etcdserverpb::{WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse};
+use proto::etcdserverpb::{
+    RangeRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+};
 use proto::mvccpb::Event;
 use proto::mvccpb::event::EventType;
+use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::watch_client::WatchClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -47,6 +50,14 @@ impl WatchStream {
         (keys, start_revision): (KeyRange, i64),
         requests_progress: bool,
     ) -> Result<Self> {
+        let mut requested_after = None;
+        if start_revision == 0 {
+            let key = range_bytes(&keys).0;
+            let read =
+                RangeRequest { key, serializable: true, count_only: true, ..Default::default() };
+            let response = KvClient::new(line.clone()).range(read).await?.into_inner();
+            requested_after = response.header.map(|header| header.revision);
+        }
         let (requests, outgoing) = mpsc::channel(REQUESTS_MAX);
         // Queue the request first: a server need not respond before it has received a request.
         requests.send(create_request(&keys, start_revision, 1)).await?;
@@ -58,6 +69,7 @@ impl WatchStream {
         let member = member.to_owned();
         let mut stream = Self { member, clock, requests, responses, records: Vec::new() };
         stream.add(keys, start_revision);
+        stream.records[0].requested_after = requested_after;
         Ok(stream)
     }
 
@@ -104,7 +116,7 @@ impl WatchStream {
             member: self.member.clone(),
             keys,
             start_revision,
-            starts_at_creation: start_revision == 0,
+            requested_after: None,
             responses: Vec::new(),
             complete_to: 0,
         });
@@ -201,7 +213,7 @@ mod tests {
             member: "m1".into(),
             keys: prefix_range(""),
             start_revision: 0,
-            starts_at_creation: true,
+            requested_after: None,
             responses: Vec::new(),
             complete_to: 0,
         };

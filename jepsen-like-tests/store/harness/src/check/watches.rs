@@ -146,7 +146,7 @@ impl WatchPlan {
             member: self.site.name.clone(),
             keys: self.keys.clone(),
             start_revision: self.start_revision.max(1),
-            starts_at_creation: false,
+            requested_after: None,
             responses: Vec::new(),
             complete_to,
         }
@@ -263,7 +263,7 @@ mod tests {
                 member: "m1".into(),
                 keys: KeyRange { from: String::new(), to: None },
                 start_revision: 1,
-                starts_at_creation: false,
+                requested_after: None,
                 responses: vec![ResponseRecord { at_ns: 0, revision, kind }],
                 complete_to,
             }]
