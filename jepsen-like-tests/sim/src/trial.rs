@@ -125,11 +125,22 @@ pub(crate) async fn check_corruption_is_detected(cluster: &SimCluster) {
         return;
     }
     let Some(process) = cluster.process(leader) else { return };
-    let put = Request::Put(requests::put("corrupt", "written", 0));
-    let rejection = requests::send(&process, put).await.err();
-    if rejection.as_ref().map(tonic::Status::message) != Some(EtcdError::Corrupt.message()) {
-        let world = &cluster.world;
-        return world.report(format_args!("a write to a corrupt cluster returned {rejection:?}"));
+    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    loop {
+        let put = Request::Put(requests::put("corrupt", "written", 0));
+        let rejection = requests::send(&process, put).await.err();
+        let is =
+            |error: EtcdError| rejection.as_ref().is_some_and(|it| it.message() == error.message());
+        if is(EtcdError::Corrupt) {
+            break;
+        }
+        // One of the leader's own commands fills the smallest queue.
+        if !is(EtcdError::TooManyRequests) || Instant::now() > deadline {
+            let world = &cluster.world;
+            return world
+                .report(format_args!("a write to a corrupt cluster returned {rejection:?}"));
+        }
+        clock::pass(Duration::from_millis(10)).await;
     }
     let disarm = AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
     let disarmed = process.maintenance().alarm(disarm).await;
