@@ -93,6 +93,10 @@ pub(crate) async fn check_majority_serves(cluster: &SimCluster, partition: Parti
     let follower = voters.iter().find(|member| **member != leader);
     let Some(follower) = follower.filter(|_| voters.len() >= 3) else { return };
     let excluded = partition.install(cluster, leader, *follower);
+    if partition == Partition::LeaderCannotConnect {
+        // With a stream from before its firewall, the leader could keep a majority of its own.
+        cluster.network.reset_streams(leader);
+    }
     let deadline = Instant::now() + cluster.election_timeout_max() * SERVES_WITHIN_ELECTIONS;
     for member in voters.iter().filter(|member| **member != excluded) {
         if tokio::time::timeout_at(deadline, write(cluster, *member)).await.is_err() {
