@@ -14,7 +14,7 @@ use crate::cluster::SimCluster;
 use crate::features::Feature;
 use crate::rare::RareState;
 use crate::requests;
-use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged};
+use crate::verdict::{LIVENESS_TIMEOUT, eventually, members_converged, timeout_after_load};
 
 /// The number of election timeouts within which the majority must serve writes again: five, plus a
 /// margin for split votes among distant members.
@@ -138,9 +138,7 @@ pub(crate) async fn check_majority_recovers(
         }
     }
     heal_others.await;
-    // With one command in each round trip, a distant leader needs longer to empty its queue.
-    let is_slow = cluster.world.has(Feature::SmallLimits) && cluster.world.has(Feature::Distances);
-    let deadline = Instant::now() + LIVENESS_TIMEOUT * if is_slow { 3 } else { 1 };
+    let deadline = Instant::now() + timeout_after_load(cluster);
     for &member in &majority {
         if tokio::time::timeout_at(deadline, write(cluster, member)).await.is_err() {
             let world = &cluster.world;

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::clients::check_renewals_are_answered;
 use crate::clock;
 use crate::cluster::SimCluster;
+use crate::features::Feature;
 use crate::requests;
 use crate::watchers::Watchers;
 
@@ -26,10 +27,17 @@ pub(crate) const LIVENESS_TIMEOUT: Duration = Duration::from_secs(30);
 /// The interval at which a condition is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Returns the time that a healed cluster has to serve a write after the clients have stopped.
+pub(crate) fn timeout_after_load(cluster: &SimCluster) -> Duration {
+    // With one command in each round trip, a distant leader needs longer to empty its queue.
+    let is_slow = cluster.world.has(Feature::SmallLimits) && cluster.world.has(Feature::Distances);
+    LIVENESS_TIMEOUT * if is_slow { 3 } else { 1 }
+}
+
 /// Waits until a healed cluster serves requests and its members have converged. Reports a finding
 /// for any step that times out.
 pub(crate) async fn settle(cluster: &SimCluster, watchers: &Watchers) {
-    let deadline = Instant::now() + LIVENESS_TIMEOUT;
+    let deadline = Instant::now() + timeout_after_load(cluster);
     let has_leader =
         eventually(cluster, deadline, "there is no leader", || cluster.leader().is_some());
     if !has_leader.await {
@@ -116,9 +124,9 @@ pub(crate) async fn write_through(cluster: &SimCluster, member: usize, deadline:
             Ok(Ok(_)) => return true,
             Err(_) => {
                 let leadership = process.member.leadership();
-                cluster.world.report(format_args!(
-                    "no write through m{member} within {LIVENESS_TIMEOUT:?}: {leadership:?}"
-                ));
+                cluster
+                    .world
+                    .report(format_args!("no write through m{member} in time: {leadership:?}"));
                 return false;
             }
             Ok(Err(status)) => {
