@@ -189,7 +189,8 @@ impl Follower {
                 );
             }
             _ if state.phase().is_writable() => {
-                return Ok(Some(self.share_user_change(&state, request).await));
+                let result = self.share_user_change(&state, request).await;
+                return Ok(self.confirm_verdict(&state, result).await);
             }
             // The source must not drop revisions that this member still lacks.
             Request::Compaction(it) if it.revision > self.revision() => {
@@ -212,8 +213,27 @@ impl Follower {
                 None
             }
             result if is_data => Some(self.confirm(&state, result).await),
-            result => Some(result),
+            result => self.confirm_verdict(&state, result).await,
         })
+    }
+
+    /// Holds a rejection such as "user name not found" until it is true for this cluster too.
+    /// Returns `None` after a switch or an alarm, because this cluster may then decide alone.
+    async fn confirm_verdict(
+        &self,
+        sent_in: &FollowState,
+        result: Result<ForwardOutcome>,
+    ) -> Option<Result<ForwardOutcome>> {
+        if result.as_ref().is_err_and(is_verdict) {
+            let has_changed =
+                |now: &FollowState| now.phase != sent_in.phase || !now.alarm.is_empty();
+            tokio::select! {
+                biased;
+                () = self.until_users_agree() => {}
+                () = self.until_state(has_changed) => return None,
+            }
+        }
+        Some(result)
     }
 
     /// Sends a primary's change of users to the source, because no later call could give it the

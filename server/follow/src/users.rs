@@ -132,6 +132,21 @@ impl Follower {
         Ok(was_enabled.then_some(true))
     }
 
+    /// Waits until this member has all changes of users that the source has. A change whose
+    /// response was lost is missing here until the leader copies it.
+    pub(crate) async fn until_users_agree(&self) {
+        let differ = || async { self.users_differ(&self.link().await?).await };
+        while matches!(differ().await, Ok(Some(true)) | Err(_)) {
+            tokio::time::sleep(self.settings.election_timeout / 10).await;
+        }
+    }
+
+    /// Waits for a change of users that the source has accepted and this cluster has rejected.
+    pub async fn wait_for_copied_users(&self) -> Result {
+        let agreed = tokio::time::timeout(self.settings.request_timeout, self.until_users_agree());
+        agreed.await.map_err(|_| EtcdError::Timeout.into())
+    }
+
     /// Copies the users if they differ, or with `if_unsure` also if they might. In a primary, a
     /// difference is an error.
     pub(crate) async fn copy_users(

@@ -6,6 +6,8 @@
 
 use std::sync::atomic::Ordering;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use follow::{ForwardOutcome, WriteKind};
 use proto::etcdserverpb::alarm_request::AlarmAction;
 use proto::etcdserverpb::{AlarmMember, AlarmRequest, AlarmType};
@@ -107,6 +109,7 @@ impl Member {
         self.check_size(&request)?;
         self.reader.check_alarms(&request)?;
         let hashed = self.hash_password(request.clone()).await?;
+        check_user_fields(&hashed)?;
         let changes_users = WriteKind::of(&request) == WriteKind::Shared
             && !matches!(request, command::Request::Compaction(_));
         let _turn = if changes_users { Some(self.user_changes.lock().await) } else { None };
@@ -122,10 +125,13 @@ impl Member {
             };
             match (self.propose_as(identity, caller.author(), hashed.clone(), 0).await, accepted) {
                 (Err(ServeError::Etcd(EtcdError::NotPrimary)), _) => {}
-                // The leader has copied the change already.
+                // The leader has copied the change already, or this cluster lacks an earlier one.
                 (Err(ServeError::Etcd(error)), Some(response))
                     if matches!(error.code(), Code::FailedPrecondition | Code::OutOfRange) =>
                 {
+                    if changes_users {
+                        self.follower.wait_for_copied_users().await?;
+                    }
                     return Ok(CommandReply { response, revision: self.reader.revision() });
                 }
                 (Err(_), Some(_)) => return Err(EtcdError::Timeout.into()),
@@ -254,5 +260,18 @@ impl Member {
             self.metrics.proposals_failed.fetch_add(1, Ordering::Relaxed);
         })?;
         Ok(CommandReply { response: outcome.result?, revision: outcome.revision })
+    }
+}
+
+/// Rejects the requests that a source would reject with the same error as a failed login.
+fn check_user_fields(request: &command::Request) -> Result<(), EtcdError> {
+    match request {
+        command::Request::AuthUserAdd(it) if it.name.is_empty() => Err(EtcdError::UserEmpty),
+        command::Request::AuthUserChangePassword(it)
+            if STANDARD.decode(&it.hashed_password).is_err() =>
+        {
+            Err(EtcdError::InvalidAuthMgmt)
+        }
+        _ => Ok(()),
     }
 }

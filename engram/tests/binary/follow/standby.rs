@@ -124,6 +124,18 @@ async fn the_source_needs_root_but_a_front_grants_each_user_only_their_rights() 
 }
 
 #[tokio::test]
+async fn a_forwarded_change_of_users_waits_for_an_earlier_one_that_only_the_source_has() {
+    let source = Side::engram("").await;
+    let front = source.follower("--forward-writes").await;
+    source.ok("role add r").await;
+    front.ok("role grant-permission r read granted --command-timeout=30s").await;
+    assert_lines(&front.ok("role get r").await, &["granted"]);
+    source.ok("role delete r").await;
+    front.fails("role delete r --command-timeout=30s", "role name not found").await;
+    front.fails("role get r", "role name not found").await;
+}
+
+#[tokio::test]
 async fn a_cluster_with_data_or_with_unusable_flags_does_not_start_to_follow() {
     let mut used = Side::engram("").await;
     used.ok("put a 1").await;

@@ -154,6 +154,36 @@ async fn a_primary_raises_the_alarm_instead_of_taking_users_from_the_source() {
 }
 
 #[tokio::test]
+async fn a_primary_reports_a_user_as_missing_only_once_it_lacks_that_user_too() {
+    let source = Side::engram("").await;
+    source.ok("user add ann:x").await;
+    let front = source.follower("--forward-writes").await;
+    front.ok("follow switch --force").await;
+    source.ok("user delete ann").await;
+    // The call times out if the alarm comes later than its deadline.
+    front.until("user delete ann", "user name not found").await;
+    front.fails("user get ann", "user name not found").await;
+}
+
+#[tokio::test]
+#[ignore = "needs etcd"]
+async fn an_invalid_change_of_users_does_not_cost_the_way_back() {
+    let source = Side::etcd().await;
+    source.ok("user add ann:x").await;
+    let front = source.follower("--forward-writes").await;
+    front.ok("follow switch --force").await;
+    let channel = front.process.channel().await;
+    let mut auth = services::etcdserverpb::auth_client::AuthClient::new(channel);
+    let error = auth.user_add(pb::AuthUserAddRequest::default()).await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: user name is empty");
+    let (name, hashed_password) = ("ann".to_owned(), "?".to_owned());
+    let change = pb::AuthUserChangePasswordRequest { name, hashed_password, ..Default::default() };
+    let error = auth.user_change_password(change).await.unwrap_err();
+    assert_eq!(error.message(), "etcdserver: invalid auth management");
+    front.ok("follow switch --back").await;
+}
+
+#[tokio::test]
 async fn a_reused_lease_id_returns_with_its_new_ttl() {
     let source = Side::engram("").await;
     source.grant(1, 3600).await;
