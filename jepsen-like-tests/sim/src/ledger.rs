@@ -14,7 +14,8 @@ use anyhow::{Result, anyhow, ensure};
 use bytes::Bytes;
 use checkers::history::StoreChange;
 use prost::Message as _;
-use proto::etcdserverpb::AlarmMember;
+use proto::etcdserverpb::alarm_request::AlarmAction;
+use proto::etcdserverpb::{AlarmMember, AlarmRequest};
 use proto::mvccpb::KeyValue;
 use store::{Digest, EventKind, LogId, RevisionEvents};
 
@@ -43,8 +44,10 @@ pub(crate) struct Ledger {
     /// The changes of each key, in order.
     versions: BTreeMap<Bytes, Vec<KeyValue>>,
     leaders: BTreeMap<u64, u64>,
-    /// The successive sets of active alarms.
-    alarms: Vec<Vec<AlarmMember>>,
+    /// The successive sets of active alarms, each with the index of the entry that made it.
+    alarms: Vec<(u64, Vec<AlarmMember>)>,
+    /// The newest entry whose requests for alarms are recorded.
+    alarm_requests_index: u64,
     /// The highest log index at which authentication was disabled.
     last_index_without_auth: u64,
 }
@@ -116,9 +119,27 @@ impl Ledger {
 
     /// Records the alarms that are active after an entry, if it is the newest entry.
     pub(crate) fn record_alarms(&mut self, index: u64, alarms: Vec<AlarmMember>) {
-        if index == self.newest_index() && self.alarms.last() != Some(&alarms) {
-            self.alarms.push(alarms);
+        if index == self.newest_index() && self.alarms.last().is_none_or(|it| it.1 != alarms) {
+            self.alarms.push((index, alarms));
         }
+    }
+
+    /// Records the sets of alarms within an entry, which may raise an alarm and disarm it again.
+    pub(crate) fn record_alarm_requests(&mut self, index: u64, requests: &[AlarmRequest]) {
+        if index != self.newest_index() || index == self.alarm_requests_index {
+            return;
+        }
+        self.alarm_requests_index = index;
+        let after = self.alarms.pop_if(|it| it.0 == index);
+        for request in requests {
+            let named = AlarmMember { member_id: request.member_id, alarm: request.alarm };
+            let mut alarms = self.alarms.last().map(|it| it.1.clone()).unwrap_or_default();
+            alarms.retain(|it| *it != named || request.action() == AlarmAction::Get);
+            alarms.extend((request.action() == AlarmAction::Activate).then_some(named));
+            alarms.sort_by_key(|it| (it.member_id, it.alarm));
+            self.record_alarms(index, alarms);
+        }
+        self.alarms.extend(after);
     }
 
     /// Records that authentication is disabled after an entry.
@@ -144,7 +165,10 @@ impl Ledger {
     /// Checks that exactly these alarms were active at some time after `changes` changes.
     pub(crate) fn check_alarms(&self, changes: usize, alarms: &[AlarmMember]) -> Result<()> {
         let possible = &self.alarms[changes..];
-        ensure!(possible.iter().any(|it| it == alarms), "got {alarms:?}, not one of {possible:?}");
+        ensure!(
+            possible.iter().any(|it| it.1 == alarms),
+            "got {alarms:?}, not one of {possible:?}"
+        );
         Ok(())
     }
 

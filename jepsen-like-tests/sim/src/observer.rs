@@ -21,7 +21,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
-use raft::Publisher;
+use proto::archive::Position;
+use raft::{Publisher, StateStep};
+use raft_proto::log::command::Request;
 use raft_proto::peer::VoteResponse;
 use server::Member;
 use store::engine::Engine;
@@ -351,6 +353,20 @@ impl Publisher for ObservingPublisher {
             ));
         }
         observer.forward(&**inner, batch);
+    }
+
+    fn advanced(&self, position: Position, step: StateStep<'_>) {
+        if let StateStep::Batch(batch, applied) = step
+            && !self.observer.is_disregarded()
+        {
+            let accepted =
+                batch.commands.iter().zip(&applied.outcomes).filter(|it| it.1.result.is_ok());
+            let requests = Vec::from_iter(accepted.filter_map(|it| match it.0.request {
+                Some(Request::Alarm(request)) => Some(request),
+                _ => None,
+            }));
+            self.observer.world.ledger.lock().record_alarm_requests(position.index, &requests);
+        }
     }
 
     fn installed(&self, revision: Revision) {
