@@ -177,8 +177,9 @@ impl ServerLaunch {
         if self.may_have_token {
             return Err(self.folder.exec_server()).context("cannot run the server");
         }
-        let result = process::run(local, parts, ports.into_api_port(), self.banner).await;
-        drop(self.lock);
-        result
+        // The lock ends with the process, because tasks keep the database open after `run`. When
+        // RocksDB closes, it deletes unknown files at its path, which would be those of a restore.
+        std::mem::forget(self.lock);
+        process::run(local, parts, ports.into_api_port(), self.banner).await
     }
 }

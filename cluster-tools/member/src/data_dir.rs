@@ -20,18 +20,11 @@ use anyhow::{Context as _, Result, bail};
 /// The name of the file that records the initial members found by discovery.
 const DISCOVERED: &str = "discovered";
 
-/// A data directory that this process has locked. Dropping the value releases the lock.
+/// A data directory that this process has locked. The lock ends only with the process, because any
+/// thread may be the one that closes the database, which writes and deletes files.
 #[derive(Debug)]
 pub(crate) struct DataDir {
     member: PathBuf,
-    lock: File,
-}
-
-impl Drop for DataDir {
-    /// Closing the file would not release the lock while a starting child process shares it.
-    fn drop(&mut self) {
-        drop(self.lock.unlock());
-    }
 }
 
 impl DataDir {
@@ -44,10 +37,10 @@ impl DataDir {
         cluster_tools::util::reject_unfinished_restore(path)?;
         make_private(path)
             .with_context(|| format!("cannot access data directory {display_path}"))?;
-        let lock = lock(path)?;
+        std::mem::forget(lock(path)?);
         let member = path.join("member");
         make_private(&member).with_context(|| format!("cannot access {}", member.display()))?;
-        Ok(DataDir { member, lock })
+        Ok(DataDir { member })
     }
 
     /// Returns whether a member has run in this directory before.
@@ -162,14 +155,11 @@ mod tests {
     fn data_directory_has_mode_0700_and_is_locked_exclusively() {
         let parent = tempfile::tempdir().expect("a temporary directory");
         let path = parent.path().join("data");
-        let first = DataDir::open(&path).expect("fresh");
+        DataDir::open(&path).expect("fresh");
         let mode = fs::metadata(&path).expect("made").permissions().mode() & 0o777;
         assert_eq!(mode, 0o700);
         let error = DataDir::open(&path).expect_err("it is in use");
         assert!(format!("{error:#}").contains("in use by another process"), "{error:#}");
-        let _inherited = first.lock.try_clone().expect("a second descriptor");
-        drop(first);
-        DataDir::open(&path).expect("free again");
     }
 
     #[test]

@@ -153,6 +153,23 @@ async fn restore_on_an_empty_disk_does_not_stop_servers_that_the_backup_lacks() 
 }
 
 #[tokio::test]
+async fn locks_of_a_stopping_server_last_as_long_as_its_process() {
+    let [mut server] = start_store().await;
+    let pid = server.process.as_ref().and_then(|it| it.child.id()).expect("it runs");
+    let waiters = [server.folder(), server.folder().join("store/LOCK")].map(|path| {
+        let file = fs::File::open(path).expect("it exists");
+        std::thread::spawn(move || {
+            file.lock().expect("it is released");
+            // The kernel removes this link before it closes the files of a process.
+            fs::read_link(format!("/proc/{pid}/exe")).is_ok()
+        })
+    });
+    server.stop().await;
+    let was_running = waiters.map(|it| it.join().expect("no panic"));
+    assert_eq!(was_running, [false, false]);
+}
+
+#[tokio::test]
 async fn restore_revives_no_join_token() {
     let ([server], second) = (start_store().await, TestServer::new("s2"));
     let join = format!("{} {} --dry-run", server.invite().await, second.flags());
