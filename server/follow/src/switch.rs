@@ -178,7 +178,9 @@ impl Follower {
         }
         self.approach().await?;
         self.compare_all_members(source_revision).await?;
-        self.copy_users(&link, state, true).await.map(|()| link)
+        self.copy_users(&link, state, true).await?;
+        // That call gives way to a concurrent change of users.
+        self.wait_for_copied_users().await.map(|()| link)
     }
 
     /// Runs the last steps of a switch while no writes are accepted, and returns the microseconds

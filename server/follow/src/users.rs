@@ -141,7 +141,7 @@ impl Follower {
         }
     }
 
-    /// Waits for a change of users that the source has accepted and this cluster has rejected.
+    /// Waits until both clusters have the same users, up to the request timeout.
     pub async fn wait_for_copied_users(&self) -> Result {
         let agreed = tokio::time::timeout(self.settings.request_timeout, self.until_users_agree());
         agreed.await.map_err(|_| EtcdError::Timeout.into())

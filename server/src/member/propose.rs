@@ -123,6 +123,9 @@ impl Member {
                 ForwardOutcome::ToRepeat(response) => Some(response),
                 ForwardOutcome::NotSent => None,
             };
+            let auth_status = || (self.reader.auth_enabled(), self.reader.auth_revision());
+            let is_copy = changes_users && self.reader.follow_phase().copies_source();
+            let before = is_copy.then(auth_status);
             match (self.propose_as(identity, caller.author(), hashed.clone(), 0).await, accepted) {
                 (Err(ServeError::Etcd(EtcdError::NotPrimary)), _) => {}
                 // The leader has copied the change already, or this cluster lacks an earlier one.
@@ -133,6 +136,11 @@ impl Member {
                         self.follower.wait_for_copied_users().await?;
                     }
                     return Ok(CommandReply { response, revision: self.reader.revision() });
+                }
+                // A change without an effect here does not cancel a pending copy of older users.
+                (Ok(reply), Some(_)) if before == Some(auth_status()) => {
+                    self.follower.wait_for_copied_users().await?;
+                    return Ok(reply);
                 }
                 (Err(_), Some(_)) => return Err(EtcdError::Timeout.into()),
                 (result, _) => return result,

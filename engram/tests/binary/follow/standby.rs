@@ -136,6 +136,16 @@ async fn a_forwarded_change_of_users_waits_for_an_earlier_one_that_only_the_sour
 }
 
 #[tokio::test]
+async fn a_forwarded_grant_without_an_effect_here_waits_until_the_users_agree() {
+    let source = Side::engram("").await;
+    source.all("user add ann:x;role add r;user grant-role ann r").await;
+    let front = source.follower("--forward-writes").await;
+    source.ok("user revoke-role ann r").await;
+    front.ok("user grant-role ann r --command-timeout=30s").await;
+    assert_eq!(front.ok("auth status").await, source.ok("auth status").await);
+}
+
+#[tokio::test]
 async fn a_cluster_with_data_or_with_unusable_flags_does_not_start_to_follow() {
     let mut used = Side::engram("").await;
     used.ok("put a 1").await;

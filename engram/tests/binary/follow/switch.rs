@@ -154,6 +154,23 @@ async fn a_primary_raises_the_alarm_instead_of_taking_users_from_the_source() {
 }
 
 #[tokio::test]
+async fn a_switch_beside_changes_of_roles_keeps_no_user_that_the_source_has_deleted() {
+    let source = Side::engram("").await;
+    source.ok("user add bob:x").await;
+    let front = source.follower("--forward-writes").await;
+    source.ok("user delete bob").await;
+    let succeeds = async |words: &str| front.shell.run(&front.line(words)).await.0;
+    let changes = async {
+        for number in 0..20 {
+            succeeds(&format!("role add r{number}")).await;
+        }
+    };
+    let switch = wait_until("the switch", async || succeeds("follow switch --force").await);
+    tokio::join!(changes, switch);
+    front.fails("user get bob", "user name not found").await;
+}
+
+#[tokio::test]
 async fn a_primary_reports_a_user_as_missing_only_once_it_lacks_that_user_too() {
     let source = Side::engram("").await;
     source.ok("user add ann:x").await;
