@@ -4,7 +4,7 @@
 //! checked that this revision is its own.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -63,7 +63,7 @@ impl Follower {
                 .first_missing(needed)
                 .map_or(Ok(()), |it| self.changes_at(it).map(drop))?;
         }
-        let is_in_doubt = self.replay_in_doubt.swap(true, Ordering::Relaxed);
+        let is_in_doubt = self.replay_in_doubt.load(Ordering::Relaxed);
         let settled_at = Instant::now() + late * u32::from(is_in_doubt);
         let mut replay = Replay { follower: self, period, leases: GrantedTtls::new() };
         loop {
@@ -77,8 +77,10 @@ impl Follower {
                 sleep_until(settled_at).await;
                 continue;
             }
+            self.replay_in_doubt.store(true, Ordering::Relaxed);
             replay.copy_leases(&link).await?;
             replay.send_revisions(&link, replayed).await?;
+            self.replay_in_doubt.store(false, Ordering::Relaxed);
             self.problems.lock().remove("copy");
         }
     }
@@ -147,6 +149,8 @@ impl Replay<'_> {
         let follower = self.follower;
         let end = Instant::now() + follower.settings.election_timeout;
         let mut window = ReplayWindow::new(replayed);
+        // The responses are read in order, but a rejection must stop the sending at once.
+        let is_overloaded = AtomicBool::new(false);
         let mut responses: FuturesOrdered<BoxFuture<'_, Result<_>>> = FuturesOrdered::new();
         let mut spacing = interval(SPACING);
         spacing.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -180,7 +184,9 @@ impl Replay<'_> {
             }
             let is_alone = window.is_empty();
             let needs_lease = changes.iter().any(|kv| self.missing_ttl(kv.lease).is_some());
-            awaits_response = needs_lease && !is_alone || !window.admits(&changes);
+            let must_be_alone =
+                is_overloaded.fetch_and(!is_alone, Ordering::Relaxed) || needs_lease;
+            awaits_response = must_be_alone && !is_alone || !window.admits(&changes);
             if awaits_response {
                 continue;
             }
@@ -188,7 +194,7 @@ impl Replay<'_> {
                 self.ensure_lease(link, kv.lease).await?;
             }
             follower.replayed_revision.fetch_max(next, Ordering::Relaxed);
-            responses.push_back(Box::pin(send(link, next, window.push(changes))));
+            responses.push_back(Box::pin(send(link, next, window.push(changes), &is_overloaded)));
         }
         while responses.next().await.transpose()?.is_some() {}
         Ok(())
@@ -197,11 +203,22 @@ impl Replay<'_> {
 
 /// Offers the source the revisions up to `newest`. Returns whether it has written one, and a
 /// revision that it has reached.
-async fn send(link: &StoreLink, newest: i64, offered: Vec<OfferedRevision>) -> Result<(bool, i64)> {
+async fn send(
+    link: &StoreLink,
+    newest: i64,
+    offered: Vec<OfferedRevision>,
+    is_overloaded: &AtomicBool,
+) -> Result<(bool, i64)> {
     let is_first = offered[0].condition.is_none();
+    // Repetitions of later requests would take the place of the one that the source needs.
+    let mut link = link.clone();
+    link.waits_out_overload = is_first;
     let (position, revision) = match link.write_one_of(&offered).await {
         // The window is larger than the source's limit on pending writes.
-        Err(error) if !is_first && error.is(EtcdError::TooManyRequests) => return Ok((false, 0)),
+        Err(error) if !is_first && error.is(EtcdError::TooManyRequests) => {
+            is_overloaded.store(true, Ordering::Relaxed);
+            return Ok((false, 0));
+        }
         written => written.map_err(|error| explain(error, newest))?,
     };
     match position.map(|position| newest - position as i64) {

@@ -161,12 +161,15 @@ async fn a_switch_beside_changes_of_roles_keeps_no_user_that_the_source_has_dele
     source.ok("user delete bob").await;
     let succeeds = async |words: &str| front.shell.run(&front.line(words)).await.0;
     let changes = async {
-        for number in 0..20 {
+        for number in 0..10_000 {
             succeeds(&format!("role add r{number}")).await;
         }
     };
-    let switch = wait_until("the switch", async || succeeds("follow switch --force").await);
-    tokio::join!(changes, switch);
+    tokio::select! {
+        () = changes => {}
+        _ = succeeds("follow switch --force") => {}
+    }
+    wait_until("the switch", async || succeeds("follow switch --force").await).await;
     front.fails("user get bob", "user name not found").await;
 }
 
