@@ -11,7 +11,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 
-use crate::pause::pause;
+use crate::pause::{pause, pause_here};
 
 /// The maximum number of chunks in flight on a link, 4 MiB in total.
 const PIECES_MAX: usize = 256;
@@ -172,8 +172,11 @@ impl Link {
             let length = bytes.len() as u64;
             let transfer = Duration::from_millis(1000 * length / self.speed.borrow().bytes_per_s);
             let wait = arrival.saturating_duration_since(Instant::now()) + transfer;
-            if !wait.is_zero() {
+            if wait >= Duration::from_millis(1) {
                 pause(wait).await;
+            } else if !wait.is_zero() {
+                // Tokio's timers round up to whole milliseconds, which would multiply this delay.
+                tokio::task::spawn_blocking(move || pause_here(wait)).await?;
             }
             to.write_all(&bytes).await?;
             if direction == Direction::Request {
