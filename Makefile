@@ -77,8 +77,8 @@ release: ## record a PGO profile, build the packages with it, and test them
 	@$(MAKE) --no-print-directory release-check PART=
 
 bench: ## benchmark the optimised binary against etcd and kube-apiserver; ROW="put 64" selects rows of the store
-	@build/fetch.sh etcd clients-go $(if $(ROW),,kubernetes)
-	@$(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)")
+	@build/fetch.sh etcd clients-go bench $(if $(ROW),,kubernetes)
+	@$(ready) cargo xtask bench $(if $(ROW),--row "$(ROW)" $(ARGS))
 
 scale: ## measure the optimised control plane with 5,000 nodes; WHAT=cluster|kubelets|churn, ARGS="--nodes=500"
 	@build/fetch.sh scale

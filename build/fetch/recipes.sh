@@ -8,6 +8,7 @@ system_packages() {
   case $1 in
     # The last four are for the suites.
     node) echo containerd runc containernetworking-plugins iptables conntrack iproute2 catatonit busybox-static procps curl jq ;;
+    bench) type strace &>/dev/null || echo strace ;;
     haproxy) echo dpkg-dev ;;
     debian-system) echo mmdebstrap ;;
     qemu) [ "$(uname -m)" != x86_64 ] || echo qemu-system-x86 e2fsprogs ;;
@@ -88,6 +89,8 @@ get_etcd() {
   go_build "$cache/peers/bin/etcd" rig/peers/etcd .
   for program in etcdctl etcdutl; do go_build "$cache/peers/bin/$program" rig/peers/etcd "go.etcd.io/etcd/$program/v3"; done
 }
+
+get_bench() { go_build "$cache/peers/bin/benchmark" rig/peers/etcd go.etcd.io/etcd/v3/tools/benchmark; }
 
 get_earlier_etcds() {
   for program in etcd-3.5 etcd-3.6; do go_build "$cache/peers/bin/$program" "rig/peers/$program" go.etcd.io/etcd/server/v3; done

@@ -47,10 +47,14 @@ pub(crate) const SUITES: &[Suite] = &[
     store("silent connections", 1, "silent --connections 9900")
         .sample("silent --connections 2000")
         .alone(),
-    store("bench, short", 10, "bench --rounds=1 --seconds=1 --keys=100000")
-        .needs("etcd, clients-go")
-        .sample("bench --row=get --rounds=1 --seconds=0.4 --keys=20000")
-        .alone(),
+    store(
+        "bench, short",
+        10,
+        "bench --row=-slow,-far,-benchmark --rounds=1 --seconds=1 --keys=100000",
+    )
+    .needs("etcd, clients-go")
+    .sample("bench --row=get --rounds=1 --seconds=0.4 --keys=20000")
+    .alone(),
     store("bench, huge store", 2, "bench --row=huge --rounds=1 --seconds=1 --keys=100000")
         .needs("etcd, clients-go")
         .sample("bench --row=huge --rounds=1 --seconds=0.5 --keys=8000 --rest-seconds=0")

@@ -61,7 +61,7 @@ func (t *tally) count(began time.Time, err error) {
 
 func main() {
 	if len(os.Args) < 2 || workloads[os.Args[1]] == nil {
-		log.Fatal("usage: bench put|cas|get|replace|churn|list|watch|lease --endpoints=URL [FLAGS]")
+		log.Fatal("usage: bench put|cas|get|replace|churn|list|page|watch|lease --endpoints=URL [FLAGS]")
 	}
 	check(flag.CommandLine.Parse(os.Args[2:]))
 	// With its tiny heap, this program would collect garbage far more often than a real client does.

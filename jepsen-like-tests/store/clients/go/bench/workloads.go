@@ -16,7 +16,7 @@ const prefix = "/registry/bench/"
 
 var workloads = map[string]func(*worker, context.Context) error{
 	"put": (*worker).put, "cas": (*worker).compareAndSwap, "get": (*worker).get, "replace": (*worker).replace,
-	"list": (*worker).list, "watch": (*worker).watchHistory, "lease": (*worker).putWithLease,
+	"list": (*worker).list, "page": (*worker).page, "watch": (*worker).watchHistory, "lease": (*worker).putWithLease,
 	// In this workload, another client watches all keys and compacts the history.
 	"churn": (*worker).replace,
 }
@@ -66,6 +66,12 @@ func (w *worker) get(ctx context.Context) error {
 
 func (w *worker) list(ctx context.Context) error {
 	_, err := w.Get(ctx, prefix, clientv3.WithPrefix())
+	return err
+}
+
+// page reads the first page of a list, with kubectl's limit.
+func (w *worker) page(ctx context.Context) error {
+	_, err := w.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithLimit(500))
 	return err
 }
 

@@ -13,14 +13,13 @@ use super::table::{BenchRow, Goal};
 use crate::pause;
 use crate::process::Member;
 
-const WRITTEN: BenchRow =
-    BenchRow { name: "written per put, 64 clients", unit: "B", goal: Goal::AtMost(1.0) };
+const WRITTEN: BenchRow = BenchRow::new("written per put, 64 clients", "B", Goal::AtMost(1.0));
 
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     if !bench.wants(&[&WRITTEN]) {
         return Ok(());
     }
-    let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("written"), 1).await?;
+    let mut pair = ClusterPair::start(bench, &bench.folder.join("written"), 1).await?;
     let (programs, rest) = (bench.programs, Duration::from_secs_f64(bench.plan.rest_seconds));
     let load = BenchLoad {
         client: LoadClient::Engram,

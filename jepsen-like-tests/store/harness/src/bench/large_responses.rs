@@ -10,8 +10,7 @@ use super::table::{BenchRow, Goal};
 use super::{Bench, floor};
 use crate::process::Member;
 
-const GET: BenchRow =
-    BenchRow { name: "get p99 beside large answers", unit: "ms", goal: Goal::AtMost(0.2) };
+const GET: BenchRow = BenchRow::new("get p99 beside large answers", "ms", Goal::AtMost(0.2));
 
 const LARGE: BenchLoad = BenchLoad {
     client: LoadClient::Engram,
@@ -30,7 +29,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     }
     let programs = bench.programs;
     let folder = bench.folder.join("large-responses");
-    let mut pair = ClusterPair::start(programs, &folder, 1).await?;
+    let mut pair = ClusterPair::start(bench, &folder, 1).await?;
     pair.fill(bench.plan.few_keys()).await?;
     pair.load(1, LARGE).await?;
     let large = BenchLoad { workload: "list", seconds: 3600.0, ..LARGE };

@@ -38,7 +38,8 @@ const fn thread_row(name: &'static str) -> BenchRow {
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     let (plan, programs, folder) = (bench.plan, bench.programs, bench.folder.join("leader"));
     if bench.wants(&Vec::from_iter(THREAD_ROWS.as_flattened())) {
-        measure_threads(bench, ClusterPair::start(programs, &folder, 3).await?.engram()).await?;
+        let pair = ClusterPair::start(bench, &folder, 3).await?;
+        measure_threads(bench, pair.engram()).await?;
     }
     if bench.wants(&[&PAUSE]) {
         // The client gives up on a put early, because etcd would hold it for seven seconds.
@@ -48,7 +49,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
         // Election timeouts are random, so this row needs more rounds. Each has new clusters,
         // because a killed member of etcd does not always become ready again in time.
         for _ in 0..4 * plan.rounds.max(1) - 3 {
-            let mut pair = ClusterPair::start(programs, &folder, 3).await?;
+            let mut pair = ClusterPair::start(bench, &folder, 3).await?;
             let round = pair.alternate(1, async |members| {
                 let (leader, load) = (find_leader(members).await?, load.start(programs, members)?);
                 pause::pause(Duration::from_millis(500)).await;
@@ -93,7 +94,7 @@ fn thread_cpu_us(member: &Member) -> Result<[f64; THREADS.len()]> {
     }))
 }
 
-async fn find_leader(members: &[Member]) -> Result<usize> {
+pub(super) async fn find_leader(members: &[Member]) -> Result<usize> {
     for (position, member) in members.iter().enumerate() {
         let status = status(member).await?;
         if status.header.is_some_and(|header| header.member_id == status.leader) {

@@ -1,5 +1,5 @@
-//! Generates one measurement window of load with `engram bench` or with Go's clientv3. The client
-//! is a separate process, so that its cost is not attributed to a server.
+//! Generates one measurement window of load. The client is a separate process, so that its cost is
+//! not attributed to a server.
 //!
 //! Must not know: which server is under load, and how the measurements are used.
 
@@ -10,13 +10,15 @@ use serde::Deserialize;
 
 use crate::process::{Member, Programs};
 
-/// The program that generates a load. Both take the same arguments.
+/// The program that generates a load. The first two take the same arguments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum LoadClient {
     /// `engram bench`, which needs little CPU and so leaves most of the machine to the server.
     Engram,
     /// `jepsen-like-tests/store/clients/go/bench`, which uses etcd's own client library.
     Clientv3,
+    /// etcd's own `benchmark`. It runs only puts, in the foreground, and yields only their rate.
+    Benchmark,
 }
 
 /// The argument for values as large as Kubernetes objects.
@@ -40,7 +42,7 @@ pub(super) struct BenchLoad {
 }
 
 /// The results that `engram bench --json` prints.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct LoadReport {
     pub(super) operations: u64,
     pub(super) errors: u64,
@@ -91,7 +93,37 @@ impl BenchLoad {
     ///
     /// *Errors*: any request failed, or none succeeded.
     pub(super) fn run(&self, programs: &Programs, members: &[Member]) -> Result<LoadReport> {
-        let report = self.start(programs, members)?.finish()?;
+        if self.client == LoadClient::Benchmark {
+            // The tool takes a count instead of a duration, so the warm-up estimates the rate.
+            let rate = self.run_benchmark(programs, members, 200 + 20 * self.clients)?;
+            let total = self.clients.max((rate * self.seconds) as usize);
+            let operations_per_second = self.run_benchmark(programs, members, total)?;
+            return Ok(LoadReport { operations_per_second, ..LoadReport::default() });
+        }
+        self.check(self.start(programs, members)?.finish()?)
+    }
+
+    /// Sends `total` requests with etcd's `benchmark`, and returns their rate.
+    fn run_benchmark(&self, programs: &Programs, members: &[Member], total: usize) -> Result<f64> {
+        let output = Command::new(programs.peer("benchmark"))
+            .args([self.workload, "--key-size=48", "--val-size=256"])
+            .args(members.iter().map(|member| format!("--endpoints={}", member.client_url())))
+            .arg(format!("--clients={}", self.clients))
+            .arg(format!("--conns={}", self.connections))
+            .arg(format!("--key-space-size={}", self.keys))
+            .arg(format!("--total={total}"))
+            .output()
+            .context("starting etcd's benchmark; `make fetch WHAT=bench` builds it")?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        // The tool exits with 0 even if requests fail.
+        let has_passed = output.status.success() && !text.contains("Error distribution");
+        ensure!(has_passed, "benchmark failed: {text}{}", String::from_utf8_lossy(&output.stderr));
+        let rate = text.split_whitespace().skip_while(|word| *word != "Requests/sec:").nth(1);
+        Ok(rate.context("benchmark printed no rate")?.parse()?)
+    }
+
+    /// Rejects the report of a window in which any request failed, or none succeeded.
+    pub(super) fn check(&self, report: LoadReport) -> Result<LoadReport> {
         if report.errors > 0 || report.operations == 0 {
             let first = report.first_error.as_deref().unwrap_or("none succeeded");
             bail!("{} of the requests `{}` failed: {first}", report.errors, self.workload);

@@ -15,20 +15,13 @@ use super::pair::ClusterPair;
 use super::table::{BenchRow, Goal};
 use crate::process::{Member, Programs};
 
-const OVERWRITTEN: BenchRow =
-    BenchRow { name: "memory after overwriting", unit: "MiB", goal: Goal::AtMost(1.0) };
-const MEMORY: BenchRow =
-    BenchRow { name: "memory of a large store", unit: "MiB", goal: Goal::AtMost(0.6) };
-const PAGE: BenchRow =
-    BenchRow { name: "page of 500, large store", unit: "ms", goal: Goal::Below(1.0) };
-const LIST: BenchRow =
-    BenchRow { name: "list of a large store", unit: "s", goal: Goal::AtMost(0.33) };
-const LIST_MEMORY: BenchRow =
-    BenchRow { name: "memory while it is listed", unit: "MiB", goal: Goal::AtMost(0.6) };
-const SNAPSHOT: BenchRow =
-    BenchRow { name: "snapshot of a large store", unit: "s", goal: Goal::AtMost(0.33) };
-const RESTART: BenchRow =
-    BenchRow { name: "restart of a large store", unit: "s", goal: Goal::AtMost(0.33) };
+const OVERWRITTEN: BenchRow = BenchRow::new("memory after overwriting", "MiB", Goal::AtMost(1.0));
+const MEMORY: BenchRow = BenchRow::new("memory of a large store", "MiB", Goal::AtMost(0.6));
+const PAGE: BenchRow = BenchRow::new("page of 500, large store", "ms", Goal::Below(1.0));
+const LIST: BenchRow = BenchRow::new("list of a large store", "s", Goal::AtMost(0.33));
+const LIST_MEMORY: BenchRow = BenchRow::new("memory while it is listed", "MiB", Goal::AtMost(0.6));
+const SNAPSHOT: BenchRow = BenchRow::new("snapshot of a large store", "s", Goal::AtMost(0.33));
+const RESTART: BenchRow = BenchRow::new("restart of a large store", "s", Goal::AtMost(0.33));
 
 /// Measures memory after each key was overwritten one and a half times on average.
 pub(super) async fn measure_overwrites(bench: &mut Bench<'_>) -> Result<()> {
@@ -36,7 +29,7 @@ pub(super) async fn measure_overwrites(bench: &mut Bench<'_>) -> Result<()> {
         return Ok(());
     }
     let keys = bench.plan.few_keys();
-    let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("overwritten"), 1).await?;
+    let mut pair = ClusterPair::start(bench, &bench.folder.join("overwritten"), 1).await?;
     pair.fill(keys).await?;
     pair.fill(keys).await?;
     pair.fill(keys / 2).await?;
@@ -54,7 +47,7 @@ pub(super) async fn measure_large_store(bench: &mut Bench<'_>) -> Result<()> {
     }
     let (plan, programs) = (bench.plan, bench.programs);
     let folder = bench.folder.join("large");
-    let mut pair = ClusterPair::start(programs, &folder, 1).await?;
+    let mut pair = ClusterPair::start(bench, &folder, 1).await?;
     pair.fill(plan.keys).await?;
     let memory = pair.alternate(1, async |members| Ok(mebibytes(members[0].resident_bytes())));
     bench.add(&MEMORY, memory.await?);

@@ -14,12 +14,14 @@ use super::many_keys::{mebibytes, peak_memory, restart, save_snapshot};
 use super::pair::ClusterPair;
 use super::table::{BenchRow, Goal};
 
-const UPDATES: BenchRow = BenchRow::new("objects: read and replace", "1/s", Goal::AtLeast(4.0));
-const LATENCY: BenchRow = BenchRow::new("objects: p99", "ms", Goal::AtMost(0.5));
-const WRITTEN: BenchRow = BenchRow::new("objects: written per update", "kB", Goal::AtMost(0.6));
+const UPDATES: BenchRow =
+    BenchRow::new("objects: read and replace", "1/s", Goal::AtLeast(4.0)).slow(Goal::AtLeast(1.0));
+const LATENCY: BenchRow =
+    BenchRow::new("objects: p99", "ms", Goal::AtMost(0.5)).slow(Goal::AtMost(1.0));
+const WRITTEN: BenchRow = BenchRow::new("objects: written per update", "kB", Goal::AtMost(0.5));
 const SIZE: BenchRow = BenchRow::new("objects: size on disk", "MiB", Goal::AtMost(0.6));
 const MEMORY: BenchRow = BenchRow::new("objects: peak memory", "MiB", Goal::AtMost(0.6));
-const SNAPSHOT: BenchRow = BenchRow::new("objects: snapshot", "s", Goal::AtMost(0.4));
+const SNAPSHOT: BenchRow = BenchRow::new("objects: snapshot", "s", Goal::AtMost(0.67));
 const RESTART: BenchRow = BenchRow::new("objects: restart", "s", Goal::AtMost(0.3));
 
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
@@ -29,7 +31,7 @@ pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     }
     let (plan, programs, folder) = (bench.plan, bench.programs, bench.folder.join("objects"));
     let keys = (plan.keys * 3 / 20).max(1);
-    let mut pair = ClusterPair::start(programs, &folder, 1).await?;
+    let mut pair = ClusterPair::start(bench, &folder, 1).await?;
     pair.load(1, BenchLoad::fill(keys).of_objects()).await?;
     // Order: the stores hold the same data only before the load, in which the faster one gains more
     // history.

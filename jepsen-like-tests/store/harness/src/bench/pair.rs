@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use super::load::{BenchLoad, LoadReport};
-use super::security;
+use super::{Bench, security};
 use crate::process::{self, Member, Programs, ServerKind};
 
 /// The flag that raises the storage quota, because etcd's default is too small for a million keys.
@@ -61,19 +61,21 @@ pub(super) fn describe(
 
 impl<'a> ClusterPair<'a> {
     /// Starts both clusters with `size` members each, and with their files below `folder`.
-    pub(super) async fn start(programs: &'a Programs, folder: &Path, size: usize) -> Result<Self> {
-        Self::start_with_tls(programs, folder, size, false).await
+    pub(super) async fn start(bench: &Bench<'a>, folder: &Path, size: usize) -> Result<Self> {
+        Self::start_with_tls(bench, folder, size, false).await
     }
 
     /// Starts both clusters like [`ClusterPair::start`], with mutual TLS if `has_tls` is set.
     pub(super) async fn start_with_tls(
-        programs: &'a Programs,
+        bench: &Bench<'a>,
         folder: &Path,
         size: usize,
         has_tls: bool,
     ) -> Result<Self> {
-        let start = async |kind, name| {
+        let programs = bench.programs;
+        let start = async |programs: &Programs, kind, name| {
             let mut members = describe(programs, kind, &folder.join(name), size)?;
+            bench.conditions.apply(&mut members).await?;
             if has_tls {
                 security::require_certificates(&mut members, &folder.join(name))?;
             }
@@ -85,8 +87,14 @@ impl<'a> ClusterPair<'a> {
             }
             anyhow::Ok(members)
         };
-        let etcd = start(ServerKind::Etcd, "etcd").await?;
-        let engram = start(ServerKind::Engram, "engram").await?;
+        let etcd = match bench.plan.baseline.clone() {
+            Some(engram) => {
+                start(&Programs { engram, ..programs.clone() }, ServerKind::Engram, "baseline")
+                    .await?
+            }
+            None => start(programs, ServerKind::Etcd, "etcd").await?,
+        };
+        let engram = start(programs, ServerKind::Engram, "engram").await?;
         Ok(Self { programs, clusters: PerServer { etcd, engram }, folder: folder.to_owned() })
     }
 

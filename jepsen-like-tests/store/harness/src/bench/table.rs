@@ -5,6 +5,7 @@
 //!
 //! Must not know: how a value is measured.
 
+use super::conditions::Conditions;
 use super::pair::PerServer;
 
 /// The target for Engram's result in a benchmark.
@@ -19,7 +20,7 @@ pub enum Goal {
 }
 
 /// The definition of a benchmark result row.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub struct BenchRow {
     /// The row's name. `--row` selects rows by a part of their name.
     pub name: &'static str,
@@ -27,18 +28,32 @@ pub struct BenchRow {
     pub unit: &'static str,
     /// The target that Engram has to reach.
     pub goal: Goal,
+    /// The target with slow syncs, if the row is also measured with them.
+    slow_goal: Option<Goal>,
 }
 
 impl BenchRow {
     pub(super) const fn new(name: &'static str, unit: &'static str, goal: Goal) -> Self {
-        Self { name, unit, goal }
+        Self { name, unit, goal, slow_goal: None }
+    }
+
+    /// Makes the row run with slow syncs too, with this goal.
+    pub(super) const fn slow(self, goal: Goal) -> Self {
+        Self { slow_goal: Some(goal), ..self }
+    }
+
+    /// Returns the row with its goal under these conditions, if it is measured under them.
+    pub(super) fn under(self, conditions: Conditions) -> Option<Self> {
+        let goal = if conditions == Conditions::Native { self.goal } else { self.slow_goal? };
+        Some(Self { goal, ..self })
     }
 }
 
 /// A result row with its measurements.
 #[derive(Debug)]
 pub struct MeasuredRow {
-    row: &'static BenchRow,
+    name: String,
+    row: BenchRow,
     etcd: Vec<f64>,
     engram: Vec<f64>,
     /// The results of the no-op baseline server under the same load. Empty if it does not support
@@ -49,11 +64,13 @@ pub struct MeasuredRow {
 impl MeasuredRow {
     /// Creates a row from both servers' results, one for each measurement window.
     pub(super) fn new(
-        row: &'static BenchRow,
+        row: BenchRow,
+        conditions: Conditions,
         figures: PerServer<Vec<f64>>,
         floor: Vec<f64>,
     ) -> Self {
-        Self { row, etcd: figures.etcd, engram: figures.engram, floor }
+        let name = conditions.label(row.name);
+        Self { name, row, etcd: figures.etcd, engram: figures.engram, floor }
     }
 
     /// Returns Engram's performance as a fraction of the no-op baseline server's. 1 means equally
@@ -68,8 +85,8 @@ impl MeasuredRow {
 
     /// Returns the row's name.
     #[must_use]
-    pub fn name(&self) -> &'static str {
-        self.row.name
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// Returns Engram's median divided by etcd's median.
@@ -115,7 +132,7 @@ impl MeasuredRow {
         let floor = self.fraction_of_floor().map(|part| format!("{:.0} %", part * 100.0));
         let ratio = (!self.etcd.is_empty()).then(|| format!("{:.2}", self.ratio()));
         format_cells([
-            self.row.name,
+            &self.name,
             self.row.unit,
             &format_figures(&self.etcd),
             &format_figures(&self.engram),
@@ -127,11 +144,11 @@ impl MeasuredRow {
     }
 }
 
-const WIDTHS: [usize; 8] = [45, 4, 14, 14, 5, 10, 7, 15];
+const WIDTHS: [usize; 8] = [48, 4, 14, 14, 5, 10, 7, 15];
 
-/// Returns the header of the table.
-pub(super) fn head() -> String {
-    let names = format_cells(["", "", "etcd", "engram", "ratio", "goal", "", "of empty server"]);
+/// Returns the header of the table, in which Engram is compared with `baseline`.
+pub(super) fn head(baseline: &str) -> String {
+    let names = format_cells(["", "", baseline, "engram", "ratio", "goal", "", "of empty server"]);
     format!("{names}\n|{}|", WIDTHS.map(|width| "-".repeat(width + 2)).join("|"))
 }
 
@@ -178,12 +195,13 @@ fn format_value(value: f64) -> String {
 mod tests {
     use super::*;
 
-    const RATE: BenchRow = BenchRow { name: "put", unit: "1/s", goal: Goal::AtLeast(2.0) };
-    const MEMORY: BenchRow = BenchRow { name: "memory", unit: "MiB", goal: Goal::AtMost(0.6) };
+    const RATE: BenchRow = BenchRow::new("put", "1/s", Goal::AtLeast(2.0));
+    const MEMORY: BenchRow = BenchRow::new("memory", "MiB", Goal::AtMost(0.6));
 
     fn measured(row: &'static BenchRow, etcd: &[f64], engram: &[f64]) -> MeasuredRow {
         MeasuredRow::new(
-            row,
+            *row,
+            Conditions::Native,
             PerServer { etcd: etcd.to_vec(), engram: engram.to_vec() },
             Vec::new(),
         )
@@ -201,7 +219,7 @@ mod tests {
     #[test]
     fn result_near_the_empty_server_does_not_count_as_reaching_the_goal() {
         let figures = PerServer { etcd: vec![30.0], engram: vec![40.0] };
-        let line = MeasuredRow::new(&RATE, figures, vec![40.0]).line();
+        let line = MeasuredRow::new(RATE, Conditions::Native, figures, vec![40.0]).line();
         assert!(line.contains("missed") && line.contains("100 %"), "{line}");
     }
 
@@ -216,7 +234,7 @@ mod tests {
     #[test]
     fn table_row_is_as_wide_as_the_header() {
         let line = measured(&RATE, &[12_700.0], &[25_500.0]).line();
-        let head = head();
+        let head = head("etcd");
         let width = |text: &str| text.chars().count();
         assert_eq!(width(&line), width(head.lines().next().expect("a line")), "{line}\n{head}");
         assert!(line.contains("12700") && line.contains("reached"), "{line}");

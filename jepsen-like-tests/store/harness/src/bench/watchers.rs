@@ -10,15 +10,15 @@ use super::pair::ClusterPair;
 use super::table::{BenchRow, Goal};
 
 const EVENTS: BenchRow =
-    BenchRow { name: "events, 1,000 watchers", unit: "1/s", goal: Goal::AtLeast(2.0) };
+    BenchRow::new("events, 1,000 watchers", "1/s", Goal::AtLeast(2.0)).slow(Goal::AtLeast(1.0));
 const PUT: BenchRow =
-    BenchRow { name: "put p99 beside 1,000 watchers", unit: "ms", goal: Goal::AtMost(0.2) };
+    BenchRow::new("put p99 beside 1,000 watchers", "ms", Goal::AtMost(0.2)).slow(Goal::AtMost(1.0));
 
 pub(super) async fn measure(bench: &mut Bench<'_>) -> Result<()> {
     if !bench.wants(&[&EVENTS, &PUT]) {
         return Ok(());
     }
-    let mut pair = ClusterPair::start(bench.programs, &bench.folder.join("watchers"), 1).await?;
+    let mut pair = ClusterPair::start(bench, &bench.folder.join("watchers"), 1).await?;
     let load = BenchLoad {
         client: LoadClient::Engram,
         workload: "put",

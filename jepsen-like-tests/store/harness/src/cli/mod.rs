@@ -155,9 +155,12 @@ pub(crate) enum Suite {
     },
     /// Benchmark Engram against etcd.
     Bench {
-        /// Run only the benchmarks whose name contains this text.
-        #[arg(long)]
+        /// Run only the rows whose name contains each of these words, and none of those with a `-`.
+        #[arg(long, allow_hyphen_values = true)]
         row: Option<String>,
+        /// Run this binary of Engram, such as an earlier release, in place of etcd.
+        #[arg(long)]
+        baseline: Option<std::path::PathBuf>,
         /// The length of each measurement window, in seconds.
         #[arg(long, default_value_t = 5.0)]
         seconds: f64,

@@ -66,6 +66,7 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
         Suite::Drills(suite) => run_drill_suite(&programs, suite).await,
         Suite::Bench {
             row,
+            baseline,
             seconds,
             rounds,
             keys,
@@ -74,7 +75,8 @@ pub(crate) async fn run(suite: Suite) -> Result<()> {
             page_ratio_min,
             fail_if_behind,
         } => {
-            let plan = bench::BenchPlan { seconds, rounds, keys, rest_seconds, rows: row };
+            let plan =
+                bench::BenchPlan { seconds, rounds, keys, rest_seconds, rows: row, baseline };
             let wanted =
                 [("put, 64 clients", put_ratio_min), ("page of 500, large store", page_ratio_min)];
             run_bench(&programs, &plan, &wanted, fail_if_behind).await

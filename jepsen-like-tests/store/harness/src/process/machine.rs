@@ -8,6 +8,7 @@ use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
@@ -18,6 +19,8 @@ use super::disk::{Disk, run_command};
 #[derive(Debug, Default)]
 pub(crate) struct Machine {
     disk: Option<Disk>,
+    /// The time that is added to each sync.
+    pub(crate) sync_delay: Option<Duration>,
     /// The file through which the harness passes the clock offset to the preloaded `clock.c`.
     clock: Option<File>,
     libraries: Vec<String>,
@@ -29,12 +32,29 @@ impl Machine {
     pub(crate) fn command(&self, program: &Path) -> Command {
         let on_disk = self.disk.as_ref().map(|disk| disk.command(program));
         let mut command = on_disk.unwrap_or_else(|| Command::new(program));
+        if let Some(delay) = self.sync_delay {
+            command = delay_syncs(&command, delay);
+        }
         command.env_clear().envs(self.variables.iter().cloned());
         if !self.libraries.is_empty() {
             command.env("LD_PRELOAD", self.libraries.join(":"));
         }
         command
     }
+}
+
+/// Wraps a command in strace, which also works for Go programs. `-D` keeps the server's process ID.
+fn delay_syncs(server: &Command, delay: Duration) -> Command {
+    let mut command = Command::new("strace");
+    command
+        .args(["-D", "-f", "--seccomp-bpf", "-o", "/dev/null"])
+        // strace stops a new thread at every system call until the thread makes a traced one. So
+        // the list includes a call with which glibc starts a thread, and one with which Go does.
+        .arg("--trace=fdatasync,fsync,set_robust_list,gettid")
+        .arg(format!("--inject=fdatasync,fsync:delay_exit={}", delay.as_micros()))
+        .arg(server.get_program())
+        .args(server.get_args());
+    command
 }
 
 impl Member {
