@@ -86,3 +86,22 @@ async fn threads_for_large_responses_have_lower_priority_than_client_threads() {
     let stats: Vec<_> = stats.collect();
     assert!(niceness("large-responses", &stats) > niceness("clients", &stats));
 }
+
+#[tokio::test]
+async fn store_sends_no_previous_values_to_the_cache_of_an_api_server() {
+    const BYTES: usize = 500_000;
+    let rig = Rig::start().await;
+    let _api = rig.apiserver("").await;
+    let mut admin = rig.admin().await;
+    let mut sent = Vec::new();
+    for text in [String::new(), "x".repeat(BYTES), String::new()] {
+        let object = serde_json::json!({"metadata": {"name": "a"}, "data": {"text": text}});
+        rig.store.put("/registry/configmaps/default/a", &object.to_string()).await;
+        let (_, list) = admin.get("/api/v1/namespaces/default/configmaps").await;
+        assert_eq!(list["items"][0]["data"], object["data"]);
+        let page = plain_http(rig.store.port, "/metrics").await;
+        sent.push(sum_series(&page, &["etcd_network_client_grpc_sent_bytes_total"]));
+    }
+    assert!(sent[1] - sent[0] > BYTES as f64, "the new value is counted: {sent:?}");
+    assert!(sent[2] - sent[1] < BYTES as f64, "{sent:?}");
+}

@@ -198,3 +198,9 @@ pub(crate) fn from_base64(value: &Value) -> String {
     let bytes = STANDARD.decode(value.as_str().expect("a string")).expect("base64");
     String::from_utf8(bytes).expect("text")
 }
+
+/// Returns the sum of the series in a page of metrics whose lines contain all of `parts`.
+pub(crate) fn sum_series(page: &str, parts: &[&str]) -> f64 {
+    let lines = page.lines().filter(|line| parts.iter().all(|part| line.contains(part)));
+    lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+}

@@ -124,9 +124,6 @@ impl ValueEncryptor {
             if !change.value.is_empty() {
                 self.open_or_mark(&change.key, &mut change.value).await;
             }
-            if let Some(previous) = &mut change.previous {
-                self.open_or_mark(&change.key, previous).await;
-            }
         }
         Ok(batch)
     }

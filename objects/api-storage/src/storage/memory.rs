@@ -137,13 +137,12 @@ impl StorageState {
             (None, _) => ChangeKind::Created,
             _ => ChangeKind::Replaced,
         };
-        let create_revision = before.as_ref().map_or(revision, |stored| stored.create_revision);
+        let create_revision = before.map_or(revision, |stored| stored.create_revision);
         self.log.push(KeyChange {
             kind,
             key: key.to_owned(),
             revision,
             value: value.clone().unwrap_or_default(),
-            previous: before.map(|stored| stored.value),
         });
         let version = KeyVersion { revision, create_revision, value };
         match self.keys.entry(key.to_owned()) {

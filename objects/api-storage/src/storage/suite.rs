@@ -167,14 +167,13 @@ async fn a_watch_delivers_every_change_once_in_order(storage: &dyn Storage) {
     let third = done(storage.delete_if(key, second).await.expect("deleted"));
     let fourth = put(storage, key, "4").await;
     let seen = changes(&mut watching, 3).await;
-    let old = |text| Some(value(text));
     let expected = [
-        (ChangeKind::Replaced, second, value("2"), old("1")),
-        (ChangeKind::Deleted, third, Bytes::new(), old("2")),
-        (ChangeKind::Created, fourth, value("4"), None),
+        (ChangeKind::Replaced, second, value("2")),
+        (ChangeKind::Deleted, third, Bytes::new()),
+        (ChangeKind::Created, fourth, value("4")),
     ];
-    for (change, (kind, revision, value, previous)) in seen.into_iter().zip(expected) {
-        let wanted = KeyChange { kind, key: key.to_owned(), revision, value, previous };
+    for (change, (kind, revision, value)) in seen.into_iter().zip(expected) {
+        let wanted = KeyChange { kind, key: key.to_owned(), revision, value };
         assert_eq!(change, wanted);
     }
     assert!(first < second);

@@ -180,8 +180,6 @@ pub struct KeyChange {
     pub revision: Revision,
     /// The value after the change; empty for a deletion.
     pub value: Bytes,
-    /// The value before the change; `None` for a creation, or if the store has compacted it.
-    pub previous: Option<Bytes>,
 }
 
 /// One message of a watch: a batch of changes, a progress notification, or both.

@@ -71,8 +71,6 @@ impl VersionStorage {
         batch: Result<ChangeBatch, StorageError>,
     ) -> Result<ChangeBatch, StorageError> {
         let mut batch = batch?;
-        // Skip converting the previous values, because the cache already has them.
-        batch.changes.iter_mut().for_each(|change| change.previous = None);
         let values = batch.changes.iter_mut().map(|change| &mut change.value).collect();
         self.decode(values).await?;
         Ok(batch)

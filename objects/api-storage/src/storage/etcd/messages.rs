@@ -143,7 +143,6 @@ impl KeyPrefix {
             key: self.relative(&kv.key),
             revision: Revision::from_signed(kv.mod_revision),
             value: kv.value,
-            previous: event.prev_kv.map(|kv| kv.value),
         })
     }
 }

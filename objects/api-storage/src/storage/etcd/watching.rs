@@ -107,7 +107,6 @@ fn create(keys: &KeyPrefix, watch: WatchFrom<'_>) -> WatchCreateRequest {
         key,
         start_revision: watch.revision.signed(),
         progress_notify: true,
-        prev_kv: true,
         ..WatchCreateRequest::default()
     }
 }
