@@ -1,7 +1,7 @@
 //! Maintains the Lease in `kube-system` that announces this API server, and deletes the expired
 //! Leases of other servers.
 //!
-//! Compat: the name, the labels and the periods are kube-apiserver's, so a machine keeps its Lease
+//! Compat: the name, the labels and the duration are kube-apiserver's, so a machine keeps its Lease
 //! when it changes between the two programs.
 
 use std::time::Duration;
@@ -21,11 +21,13 @@ const NAMESPACE: &str = "kube-system";
 const IDENTITY_LABEL: &str = "apiserver.kubernetes.io/identity";
 const COMPONENT: &str = "kube-apiserver";
 const RENEW_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval for a server whose heartbeats already show that it is alive.
+const RENEW_INTERVAL_WITH_HEARTBEATS: Duration = Duration::from_secs(300);
 /// The duration of a Lease, and the interval at which expired Leases are deleted.
 const DURATION: Duration = Duration::from_secs(3600);
 
 /// Renews and collects Leases until the future is dropped.
-pub(crate) async fn run_controller(registry: &Registry, host_name: &str) {
+pub(crate) async fn run_controller(registry: &Registry, host_name: &str, has_heartbeats: bool) {
     let Some(leases) = SystemObjects::for_resource(registry, GROUP, "leases") else { return };
     let name = lease_name(host_name);
     let holder = format!("{name}_{}", registry.seams().uid());
@@ -47,8 +49,9 @@ pub(crate) async fn run_controller(registry: &Registry, host_name: &str) {
                 "leaseDurationSeconds": DURATION.as_secs(),
                 "renewTime": Time::from(Timestamp::now()).to_micros_text(),
             });
-            leases.write_all(vec![write(lease)]).await;
-            tokio::time::sleep(RENEW_INTERVAL).await;
+            let may_wait = leases.write_all(vec![write(lease)]).await && has_heartbeats;
+            let pause = if may_wait { RENEW_INTERVAL_WITH_HEARTBEATS } else { RENEW_INTERVAL };
+            tokio::time::sleep(pause).await;
         }
     };
     let collect = async {

@@ -37,6 +37,7 @@ pub(super) async fn run_controllers(
     state: Arc<ApiState>,
     steps: StartupSteps,
     kubelet_user: Option<&'static str>,
+    heartbeat: Option<Duration>,
 ) {
     let (registry, aggregator) = (Arc::clone(&state.registry), Arc::clone(&state.aggregator));
     let (ready, routed) = tokio::sync::oneshot::channel();
@@ -77,7 +78,8 @@ pub(super) async fn run_controllers(
         steps.maintenance.done();
         let lease = async {
             if let Some(process) = ProcessInfo::current() {
-                identity_lease::run_controller(&registry, &process.host_name).await;
+                let has_heartbeats = heartbeat.is_some();
+                identity_lease::run_controller(&registry, &process.host_name, has_heartbeats).await;
             }
         };
         let fairness = flow_control::run_controller(&registry, state.seats.fairness());

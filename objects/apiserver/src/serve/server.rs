@@ -164,12 +164,12 @@ pub fn serve_connections(
     let maintaining =
         bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
     let kubelet_user = options.kubelets.generated_user();
-    let controllers = background::run_controllers(Arc::clone(&state), steps.clone(), kubelet_user);
+    let controllers =
+        background::run_controllers(Arc::clone(&state), steps.clone(), kubelet_user, heartbeat);
     let cas = identity.client_cas.clone();
     let serving = rest::serve(incoming, Arc::new(move || tls.config(cas.current())), state);
-    let renewing = identity.keep_renewed(issuance);
-    let beside = Box::pin(join5(controllers, following, store, compacting, renewing));
-    let serving = tokio::spawn(run_beside(join(serving, maintaining), beside));
+    let beside = join5(controllers, following, store, compacting, identity.keep_renewed(issuance));
+    let serving = tokio::spawn(run_beside(join(serving, maintaining), Box::pin(beside)));
     Ok(Server { address, identity, health, steps, shutdown, serving })
 }
 

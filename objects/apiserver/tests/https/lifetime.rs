@@ -161,3 +161,32 @@ mod alone {
         second(folder.path()).await.expect("it is free").stop().await;
     }
 }
+
+#[tokio::test]
+async fn server_writes_heartbeats_only_while_another_server_counts_them() {
+    const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
+    let storage = Arc::new(MemoryStorage::default());
+    let configure = |options: &mut Options| {
+        options.advertise = Some([192, 0, 2, 7].into());
+        options.heartbeat = Some(Duration::from_millis(20));
+    };
+    let server = TestServer::with_storage(Arc::clone(&storage), configure).await;
+    // Each round restores the endpoints.
+    let read_after_rounds = async |rounds| {
+        for _ in 0..rounds {
+            assert_eq!(server.request("DELETE", ENDPOINTS, &[], "").await.code, 200);
+            server.get_until(ENDPOINTS, |response| response.code == 200).await;
+        }
+        let own = storage.get("/masterleases/192.0.2.7").await.expect("read");
+        own.stored.expect("the key exists").revision
+    };
+    let alone = read_after_rounds(2).await;
+    assert_eq!(read_after_rounds(8).await, alone);
+
+    let silent = "/masterleases/192.0.2.9";
+    storage.create(silent, "{}".into(), None).await.expect("created");
+    assert!(read_after_rounds(2).await > alone);
+    let alone_again = read_after_rounds(6).await;
+    assert_eq!(storage.get(silent).await.expect("read").stored, None);
+    assert_eq!(read_after_rounds(4).await, alone_again);
+}

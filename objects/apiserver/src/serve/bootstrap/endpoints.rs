@@ -19,6 +19,7 @@ use registry::{
 };
 use schema::{Value, typed};
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::{BootstrapObject, context};
 
@@ -27,6 +28,9 @@ const KEYS: &str = "/masterleases/";
 ///
 /// *Source*: `DefaultEndpointReconcilerTTL`.
 const LEASE_TTL: Duration = Duration::from_secs(15);
+/// The TTL of the key of a sole server with heartbeats. A new server does not wait for
+/// it, because that server counts missed heartbeats.
+const SOLE_TTL: Duration = Duration::from_secs(120);
 const MISSED_HEARTBEATS_MAX: u32 = 3;
 const ALL_KEYS: PageRequest<'_> =
     PageRequest { prefix: KEYS, start: None, limit: 0, revision: Revision::NONE };
@@ -38,6 +42,9 @@ type HeartbeatCounts = HashMap<String, (Revision, u32)>;
 ///
 /// Only the rounds in which this server reaches the store are counted, so a pause of the store
 /// removes no server. A short TTL would lack this property, and restarts after every election.
+///
+/// A sole server only renews its key before that expires. It still reads the keys in each round, so
+/// it resumes its heartbeats before a new server has missed three of them.
 pub(super) async fn send_heartbeats(
     registry: &Registry,
     ip: IpAddr,
@@ -45,10 +52,24 @@ pub(super) async fn send_heartbeats(
     interval: Duration,
 ) {
     let mut counts = HeartbeatCounts::new();
+    let own = format!("{KEYS}{ip}");
+    let mut quiet_until = None;
     loop {
         let round = async {
+            // This server is alive, even if its key is unchanged.
+            counts.remove(&own);
             remove_silent_servers(registry, &mut counts).await?;
-            announce(registry, ip, port).await
+            if !counts.keys().eq([&own]) {
+                quiet_until = None;
+                return announce(registry, ip, port).await;
+            }
+            let now = Instant::now();
+            if quiet_until.is_some_and(|until| now < until) {
+                return reconcile_endpoints(registry, IpFamily::of(ip), port, false).await;
+            }
+            announce_for(registry, ip, port, SOLE_TTL).await?;
+            quiet_until = Some(now + SOLE_TTL.saturating_sub(LEASE_TTL));
+            Ok(())
         };
         match round.await {
             // A conflict means that another server has just updated the endpoints.
@@ -82,6 +103,15 @@ async fn remove_silent_servers(
 /// Renews the key of the server at this address, and updates the endpoints to list all live
 /// servers.
 pub(crate) async fn announce(registry: &Registry, ip: IpAddr, port: u16) -> Result<(), Status> {
+    announce_for(registry, ip, port, LEASE_TTL).await
+}
+
+async fn announce_for(
+    registry: &Registry,
+    ip: IpAddr,
+    port: u16,
+    ttl: Duration,
+) -> Result<(), Status> {
     let (storage, key) = (registry.store_for(KEYS), format!("{KEYS}{ip}"));
     let existing = storage.get(&key).await.map_err(failed)?.stored;
     let value = json!({
@@ -93,7 +123,7 @@ pub(crate) async fn announce(registry: &Registry, ip: IpAddr, port: u16) -> Resu
     let value = value.to_string().into_bytes().into();
     let revision = existing.map_or(Revision::NONE, |existing| existing.revision);
     // A conflict is harmless: another process with the same address has just renewed the key.
-    match storage.replace(&key, revision, value, Some(LEASE_TTL)).await {
+    match storage.replace(&key, revision, value, Some(ttl)).await {
         // The server must become ready, because deleting objects is the way to free space. No
         // server can renew its key, so the endpoints stay as they are.
         Err(StorageError::NoSpace) => return Ok(()),

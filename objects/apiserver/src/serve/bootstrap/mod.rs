@@ -58,10 +58,15 @@ pub(crate) async fn maintain(
 ) {
     let ensure = async {
         registry.ready().await;
+        let mut assumed = assumed.clone();
         loop {
             let pause = match ensure(&registry, &assumed).await {
                 Ok(()) => {
                     step.done();
+                    if assumed.heartbeat.is_some() {
+                        // From now on, the heartbeats announce this server.
+                        assumed.published = None;
+                    }
                     AGAIN
                 }
                 Err(status) => {
