@@ -26,6 +26,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::access::SECRETS_FOLDER;
+use super::campaign::MemberPeers;
 use super::context::{PROGRESS_INTERVAL, ServerContext, StartStage};
 use super::keys::{CaName, Keyring};
 use super::manifests;
@@ -44,7 +45,11 @@ pub(crate) async fn run(
     connections: Connections,
     ready: oneshot::Sender<()>,
 ) -> Result<()> {
-    let KubernetesParts { mut apiserver, controllers: manager, node } = parts;
+    let KubernetesParts { mut apiserver, controllers: mut manager, has_election_flags, node } =
+        parts;
+    for election in manager.options.elections.iter_mut().filter(|_| !has_election_flags) {
+        election.peers = Some(Arc::new(MemberPeers::new(&member)));
+    }
     for warning in apiserver.component.warnings.iter().chain(&manager.component.warnings) {
         tracing::warn!("{warning}");
     }

@@ -50,6 +50,8 @@ pub(crate) struct ServerParts {
 pub(crate) struct KubernetesParts {
     pub(crate) apiserver: ApiServerSetup,
     pub(crate) controllers: ControllersSetup,
+    /// Whether the user has configured the leader election, whose periods then apply as given.
+    pub(crate) has_election_flags: bool,
     pub(crate) node: Option<HostFlags>,
 }
 
@@ -81,7 +83,10 @@ impl ServerParts {
         let controllers =
             read_controllers(local, &flags.controllers_arg).context("--controllers-arg")?;
         let node = flags.node.then_some(flags.host);
-        Ok(Self { store, kubernetes: Some(KubernetesParts { apiserver, controllers, node }) })
+        let has_election_flags =
+            flags.controllers_arg.iter().any(|flag| name_of(flag).starts_with("leader-elect-"));
+        let parts = KubernetesParts { apiserver, controllers, has_election_flags, node };
+        Ok(Self { store, kubernetes: Some(parts) })
     }
 
     /// Does the same as [`Self::read`], and checks that this machine can run the server's node.
@@ -175,7 +180,7 @@ fn read_controllers(local: &LocalServer, given: &[String]) -> Result<Controllers
     let mut setup = ControllersSetup::read(&merge(fixed, &defaults, given)?, CalledAs::Engram)?;
     components::controllers::use_real_nodes(&mut setup.options);
     // With a fixed identity, a restarted server does not wait for its own lease to expire.
-    setup.options.identity = format!("{}_{}", server.name, server.id);
+    setup.options.identity = super::campaign::identify(server);
     for election in &mut setup.options.elections {
         election.identity.clone_from(&setup.options.identity);
         // With a longer suspension, the retained caches would show healthy nodes as silent.

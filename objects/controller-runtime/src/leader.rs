@@ -37,6 +37,13 @@ const LEASE_NAMESPACE: &str = "kube-system";
 /// tolerance of kube-controller-manager's `leaderElection` check.
 const OVERDUE_AFTER: Duration = Duration::from_secs(20);
 
+/// How long a holder without peers leaves the Lease unwritten. It records a duration that is longer
+/// by this time, so every other candidate still waits until the holder has stopped.
+///
+/// A store that serves only reads goes unnoticed for this long, while nodes cannot renew their own
+/// Leases. Together with the deadline and a suspension, it must stay below their grace period.
+const QUIET_PERIOD: Duration = Duration::from_secs(15);
+
 static LEADING: LazyLock<&Family<IntGauge, 1>> = LazyLock::new(|| {
     let help = "1 while this process holds the Lease.";
     Family::gauge("leader_election_master_status", help, ["name"]).register()
@@ -69,6 +76,17 @@ pub struct Election {
     /// it resumes if no other process has held the Lease. An overloaded leader thus keeps its
     /// caches, instead of adding to the load by filling them again.
     pub suspension_max: Duration,
+    /// The other servers of the cluster, if this process knows them.
+    pub peers: Option<Arc<dyn ElectionPeers>>,
+}
+
+/// The knowledge that a candidate has of the other servers of its cluster.
+pub trait ElectionPeers: std::fmt::Debug + Send + Sync {
+    /// Returns whether no server could take over, so that the Lease can be written less often.
+    fn is_alone(&self) -> bool;
+
+    /// Returns whether a holder can never write to this cluster again, as after a restore.
+    fn has_left(&self, holder: &str) -> bool;
 }
 
 impl Election {
@@ -83,6 +101,7 @@ impl Election {
             renew_deadline: duration * 2 / 3,
             retry_period: duration * 2 / 15,
             suspension_max: Duration::ZERO,
+            peers: None,
         }
     }
 }
@@ -175,7 +194,7 @@ where
     assert!(election.renew_deadline < election.duration, "a leader stops before its lease ends");
     let api = Api::<Lease>::namespaced(client, &election.namespace);
     let leading = LEADING.series([&election.lease]);
-    let mut candidate = Candidate { api, election, seen: None };
+    let mut candidate = Candidate { api, election, seen: None, quiet: None };
     let Some(deadline) = shutdown.run_until_cancelled(candidate.acquire()).await else { return };
     tracing::info!(lease = candidate.election.lease, "acquired the lease");
     let term = Arc::new(Term {
@@ -213,6 +232,8 @@ struct Candidate {
     election: Election,
     /// The Lease's resourceVersion and the time at which this process first saw that version.
     seen: Option<(String, Instant)>,
+    /// The resourceVersion of this process's write that began a quiet period, and the period's end.
+    quiet: Option<(String, Instant)>,
 }
 
 impl Candidate {
@@ -296,11 +317,27 @@ impl Candidate {
             }
             return Ok(false);
         }
+        let is_alone = self.election.peers.as_ref().is_some_and(|peers| peers.is_alone());
+        if is_holder && is_alone && self.is_quiet(&lease) {
+            return Ok(true);
+        }
+        let quiet = if is_alone { QUIET_PERIOD } else { Duration::ZERO };
+        // Order: the period begins before the write, from which the other candidates count.
+        let quiet_until = Instant::now() + quiet;
         let mut wanted = lease;
-        wanted.spec = Some(self.acquired_spec(&spec, is_holder));
+        wanted.spec = Some(self.acquired_spec(&spec, is_holder, quiet));
         // Treat a conflict as an ordinary error rather than as a lost Lease, because an earlier
         // renewal may have arrived late.
-        self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await.map(|_| true)
+        let held = self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await?;
+        self.quiet = held.metadata.resource_version.map(|version| (version, quiet_until));
+        Ok(true)
+    }
+
+    /// Returns whether the last write still keeps others waiting for as long as a renewal would.
+    fn is_quiet(&self, lease: &Lease) -> bool {
+        self.quiet.as_ref().is_some_and(|(version, until)| {
+            lease.metadata.resource_version.as_ref() == Some(version) && Instant::now() < *until
+        })
     }
 
     fn has_expired(&mut self, lease: &Lease, spec: &LeaseSpec) -> bool {
@@ -313,7 +350,10 @@ impl Candidate {
             }
         };
         let seconds = spec.lease_duration_seconds.unwrap_or_default();
+        let holder = spec.holder_identity.as_deref().unwrap_or_default();
+        let has_left = || self.election.peers.as_ref().is_some_and(|peers| peers.has_left(holder));
         since.elapsed() >= Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
+            || (since.elapsed() >= self.election.duration && has_left())
     }
 
     async fn create(&self) -> Result<bool, kube::Error> {
@@ -322,16 +362,16 @@ impl Candidate {
                 name: Some(self.election.lease.clone()),
                 ..ObjectMeta::default()
             },
-            spec: Some(self.acquired_spec(&LeaseSpec::default(), false)),
+            spec: Some(self.acquired_spec(&LeaseSpec::default(), false, Duration::ZERO)),
         };
         // A Lease that exists by now is only an error, because this process may have created it.
         self.api.create(&PostParams::default(), &lease).await.map(|_| true)
     }
 
-    fn acquired_spec(&self, before: &LeaseSpec, is_holder: bool) -> LeaseSpec {
+    fn acquired_spec(&self, before: &LeaseSpec, is_holder: bool, quiet: Duration) -> LeaseSpec {
         let now = MicroTime(Clock::SYSTEM.now());
         let transitions = before.lease_transitions.unwrap_or_default();
-        let seconds = i32::try_from(self.election.duration.as_secs()).unwrap_or(i32::MAX);
+        let seconds = i32::try_from((self.election.duration + quiet).as_secs()).unwrap_or(i32::MAX);
         let first = before.holder_identity.is_none();
         LeaseSpec {
             holder_identity: Some(self.election.identity.clone()),

@@ -8,7 +8,7 @@ use crate::support::*;
 #[tokio::test]
 #[ignore = "needs kubectl"]
 async fn lease_of_the_controllers_grows_after_it_was_lost_twice() {
-    let [server] = start_cluster("").await;
+    let [server] = start_cluster("--controllers-arg=leader-elect-lease-duration=6s").await;
     let (kubectl, lease) = (server.kubectl(), "-n kube-system lease kube-controller-manager");
     let other = r#"{"spec":{"holderIdentity":"other","leaseDurationSeconds":1}}"#;
     for _ in 0..2 {
@@ -19,6 +19,32 @@ async fn lease_of_the_controllers_grows_after_it_was_lost_twice() {
         kubectl.ok(&format!("get {lease} -o jsonpath={{.spec.leaseDurationSeconds}}")).await;
     // On a loaded machine, the lease may have been lost more often.
     assert!(matches!(&*seconds, "12" | "24" | "48"), "{seconds}");
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn sole_server_rarely_writes_its_lease_and_shortens_it_when_a_second_joins() {
+    let [first] = start_cluster("").await;
+    let kubectl = first.kubectl();
+    let count = |page: &str, verb| sum_series(page, &["apiserver_request_total{", "leases", verb]);
+    let identity = "-n kube-system get leases -l apiserver.kubernetes.io/identity -o yaml";
+    kubectl.until(identity, "renewTime").await;
+    let announced = kubectl.ok(identity).await;
+    let metrics = "get --raw /metrics";
+    kubectl.until_matches(metrics, "30 checks", |page| count(page, "GET") >= 30.0).await;
+    let page = kubectl.ok(metrics).await;
+    let [checks, writes] = ["GET", "PUT"].map(|verb| count(&page, verb));
+    assert!(writes * 4.0 < checks, "{writes} writes in {checks} checks");
+    assert_eq!(kubectl.ok(identity).await, announced);
+
+    // The base duration doubles on a loaded machine.
+    let is_short = |seconds: &str| matches!(seconds, "6" | "12" | "24" | "48");
+    let duration = "-n kube-system get lease kube-controller-manager \
+                    -o jsonpath={.spec.leaseDurationSeconds}";
+    assert!(!is_short(&kubectl.ok(duration).await));
+    let mut second = TestServer::new("s2");
+    second.start(&format!("{} {}", first.invite().await, second.flags())).await;
+    kubectl.until_matches(duration, "a short lease", is_short).await;
 }
 
 #[tokio::test]
