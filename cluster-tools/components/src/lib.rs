@@ -67,11 +67,15 @@ impl Component {
     }
 }
 
+/// Returns the number of threads for a runtime, which follows the CPU affinity and the CPU quota.
+pub fn count_workers() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).max(WORKERS_MIN)
+}
+
 /// Runs `work` to completion on a runtime that has a thread for each CPU.
 pub fn block_on(thread_name: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
-    let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(processors.max(WORKERS_MIN))
+        .worker_threads(count_workers())
         .thread_name(thread_name)
         .enable_all()
         .build()

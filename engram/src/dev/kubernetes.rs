@@ -29,7 +29,6 @@ use tokio_util::sync::CancellationToken;
 use super::options::Options;
 use super::signing;
 
-const THREADS: usize = 2;
 /// How long the startup banner waits for Kubernetes to become ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(15);
 /// The duration of the leader election lease. It is three times the usual value, so that a busy
@@ -66,7 +65,7 @@ impl Kubernetes {
         storage: impl FnOnce() -> Result<Arc<dyn Storage>> + Send + 'static,
     ) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(THREADS)
+            .worker_threads(components::count_workers())
             .thread_name("kubernetes")
             .enable_all()
             .build()

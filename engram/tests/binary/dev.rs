@@ -124,3 +124,17 @@ mod alone {
         assert!(log.contains("ready to serve client requests"), "{log}");
     }
 }
+
+#[tokio::test]
+async fn api_server_and_controllers_have_a_thread_for_each_core() {
+    let (_folder, dev, _) = dev_cluster(&[]).await;
+    let cores = std::thread::available_parallelism().expect("a number of cores").get();
+    let threads = format!("/proc/{}/task", dev.child.id().expect("it runs"));
+    for name in ["kubernetes", "controllers"] {
+        let all = std::fs::read_dir(&threads).expect("procfs").flatten();
+        let names = all.filter_map(|it| std::fs::read_to_string(it.path().join("comm")).ok());
+        // The threads for blocking calls have the same name.
+        let count = names.filter(|it| it.trim() == name).count();
+        assert!(count >= cores, "{count} threads named {name} on {cores} cores");
+    }
+}

@@ -11,7 +11,6 @@ use anyhow::{Context as _, Result};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;
 
-const THREADS_MAX: usize = 4;
 /// *Source*: Linux's `USER_HZ`.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
 /// The factor by which a task may compute for longer than it may block.
@@ -48,9 +47,8 @@ impl ControllerThreads {
                 }
             }
         };
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let runtime = Builder::new_multi_thread()
-            .worker_threads(cores.clamp(2, THREADS_MAX))
+            .worker_threads(crate::count_workers())
             .thread_name("controllers")
             .on_thread_start(update(BTreeSet::insert))
             .on_thread_stop(update(|all, own| all.remove(&own)))

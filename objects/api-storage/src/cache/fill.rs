@@ -99,7 +99,7 @@ async fn read_all(shared: &Arc<SharedCache>) -> Result<(CacheSnapshot, Revision)
         let response = shared.storage.page(page).await?;
         revision = response.revision;
         start = response.items.last().map(|last| format!("{}\0", last.key));
-        while decoding.len() > if response.more { FILL_THREADS - 1 } else { 0 } {
+        while decoding.len() > if response.more { *FILL_THREADS - 1 } else { 0 } {
             let page: JoinHandle<Vec<_>> = decoding.pop_front().expect("it is not empty");
             objects.extend(page.await.map_err(|_| StorageError::unavailable("decoding failed"))?);
         }

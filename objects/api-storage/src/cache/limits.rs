@@ -1,5 +1,6 @@
 //! The limits and timeouts of a cache.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// The time for which changes are kept so that a disconnected watcher can resume. A watcher that
@@ -28,7 +29,9 @@ pub(super) const CHUNK_MAX: usize = 256;
 pub(super) const FILL_PAGE: usize = 1000;
 pub(super) const PAGE_MAX: usize = 10_000;
 /// The number of pages that are decoded at a time while the cache of a large resource is filled.
-pub(super) const FILL_THREADS: usize = 4;
+/// There is one for each core, up to a limit on the memory that the pages take.
+pub(super) static FILL_THREADS: LazyLock<usize> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from).clamp(2, 32));
 /// The maximum time that a read waits for the cache to reach its revision.
 ///
 /// *Source*: kube-apiserver waits three seconds, then tells the client to retry after one second.
