@@ -203,3 +203,42 @@ async fn a_restored_etcd_is_noticed_although_it_has_passed_the_old_revision() {
     let peers = rig::peers_with(&["etcd", "etcdutl"]);
     restore_under_api_server(Some(&peers), 200).await;
 }
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn own_writes_of_a_pod_are_parsed_again_only_when_its_references_change() {
+    let rig = Rig::start().await;
+    let (_api, kubectl) = rig.serve("--authorization-mode=Node,RBAC").await;
+    kubectl.ok("create serviceaccount default").await;
+    let mut admin = rig.admin().await;
+    let pods = "/api/v1/namespaces/default/pods";
+    let mut write = async |method: &str, path: &str, body: &serde_json::Value| {
+        let (code, response) = admin.send(&format!("{method} {pods}{path}"), &[], body).await;
+        assert!(code < 300, "{response}");
+        // A list waits for the cache.
+        admin.get(pods).await.1["items"][0].take()
+    };
+    let pod = json!({"metadata": {"name": "web"}, "spec": {
+        "containers": [{"name": "web", "image": "web"}],
+        "resourceClaims": [{"name": "gpu", "resourceClaimTemplateName": "gpu"}]}});
+    write("POST", "", &pod).await;
+    let binding = json!({"metadata": {"name": "web"}, "target": {"name": "n1"}});
+    let mut pod = write("POST", "/web/binding", &binding).await;
+    let claims = json!([{"name": "gpu", "resourceClaimName": "web-gpu"}]);
+    for (field, value) in [("phase", json!("Running")), ("resourceClaimStatuses", claims)] {
+        pod["status"][field] = value;
+        pod = write("PUT", "/web/status", &pod).await;
+    }
+    let as_node = "--as=system:node:n1 --as-group=system:nodes";
+    kubectl.until(&format!("auth can-i get resourceclaims/web-gpu {as_node}"), "yes").await;
+
+    let page = kubectl.ok("get --raw /metrics").await;
+    let count = |reader| sum_series(&page, &["object_parses_total", "\"pods\"", reader]) as u64;
+    assert_eq!(["cache", "node_authorizer"].map(count), [0, 2]);
+    // A server that has to parse the stored bytes serves the same pod.
+    let key = "/registry/pods/default/web";
+    rig.store.put(key, &rig.store.get(key).await.expect("stored")).await;
+    let parsed = admin.get(pods).await.1["items"][0].take();
+    pod["metadata"]["resourceVersion"] = parsed["metadata"]["resourceVersion"].clone();
+    assert_eq!(parsed, pod);
+}

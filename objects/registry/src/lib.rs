@@ -48,6 +48,7 @@ mod serving;
 mod stages;
 pub mod state;
 mod stored;
+mod stored_writes;
 pub mod strict;
 pub mod system_objects;
 mod unreadable;
@@ -83,6 +84,7 @@ pub use rules::{DefaultPropagation, Generation, Grace, ResourceRule, Scale, Stat
 pub use seams::{Clock, Entropy, Seams, SystemClock, SystemEntropy};
 pub use served_resource::{BodyType, ServedResource};
 pub use serving::{ClusterPolicy, RegistryError, RegistryOptions};
+pub use stored::parse_counter;
 pub use validate::{WARNINGS_MAX, add_warnings};
 
 /// The implementation of all API resources on top of one storage. `serving` creates it, and `verbs`

@@ -38,6 +38,7 @@ impl Registry {
     ) -> Result<WriteOutcome, Status> {
         let resource = &*request.target.resource;
         let bytes = Bytes::from(serde_json::to_vec(new).map_err(Status::internal)?);
+        self.expect_write(resource, new, &bytes);
         let bytes = object::escape_for_storage(resource.rule, bytes);
         let storage = self.storage_of(resource);
         let deadline = Instant::now() + ATTEMPTS_TIMEOUT;

@@ -91,6 +91,14 @@ impl Registry {
         Ok(write)
     }
 
+    /// Passes an object to the cache. Order: this precedes the write, because the watch can
+    /// deliver the change before the store responds.
+    pub(super) fn expect_write(&self, resource: &ServedResource, object: &Value, json: &Bytes) {
+        if let Some(reader) = resource.slot.get().and_then(|cache| cache.shape().reader.as_ref()) {
+            reader.expect_write(object, json);
+        }
+    }
+
     /// Decodes a stored value of a resource.
     pub fn read_stored(
         &self,
@@ -229,6 +237,7 @@ impl PendingWrite<'_> {
         }
         let current = self.current.as_ref().expect("only a dry run creates an object here");
         let storage = self.registry.storage_of(self.resource);
+        self.registry.expect_write(self.resource, object, &bytes);
         let bytes = super::object::escape_for_storage(self.resource.rule, bytes);
         let written = storage.replace(&self.key, current.revision, bytes, ttl).await;
         self.handle_outcome(written)

@@ -7,8 +7,9 @@
 //! in an unknown version is an error and is never guessed at. Must not know: any specific kind.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use api_base::metrics::{Family, IntCounter};
 use api_storage::cache::{
     Extract, InvalidObject, ReadObject, SelectableFields, StoredReader, find_member,
 };
@@ -21,6 +22,19 @@ use super::behaviour::Behaviour;
 use super::cidr::IpFamily;
 use super::kind::{Hooks, Kinds, OldVersion};
 use super::served_resource::ServedResource;
+use super::stored_writes::{ExpectedWrites, OBJECT_BYTES_MAX};
+
+/// A depth of nesting that the JSON parser certainly accepts.
+const DEPTH_MAX: usize = 64;
+
+/// Returns the counter of the stored objects of a built-in resource that `reader` has parsed.
+pub fn parse_counter(reader: &str, resource: &str) -> IntCounter {
+    static PARSES: LazyLock<&Family<IntCounter, 2>> = LazyLock::new(|| {
+        let name = "engram_apiserver_object_parses_total";
+        Family::counter(name, "Stored objects that were parsed.", ["reader", "resource"]).register()
+    });
+    PARSES.series([reader, resource])
+}
 
 /// The decoder for the stored values of one built-in resource.
 pub(super) struct BuiltInReader {
@@ -33,6 +47,8 @@ pub(super) struct BuiltInReader {
     kinds: Kinds,
     behaviour: &'static dyn Behaviour,
     primary_family: IpFamily,
+    expected: ExpectedWrites,
+    parses: IntCounter,
 }
 
 /// A stored value does not fit the schema of its resource.
@@ -79,6 +95,8 @@ impl BuiltInReader {
             kinds,
             behaviour: resource.behaviour,
             primary_family,
+            expected: ExpectedWrites::default(),
+            parses: parse_counter("cache", resource.plural()),
         }
     }
 
@@ -148,6 +166,28 @@ impl BuiltInReader {
         fields.into_iter().map(|(name, text)| (Cow::Borrowed(name), text)).collect()
     }
 
+    /// Returns whether an object would be read as it is written. It might not be, because the later
+    /// stages of a write can add parts that lack their defaults.
+    fn reads_as_written(&self, object: &Value) -> bool {
+        if object["apiVersion"] != *self.api_version || object["kind"] != *self.kind {
+            return false;
+        }
+        // The managed fields are large, have no defaults, and are normalized before every write.
+        let copy = |value: &Value, except: &str| -> Value {
+            other_members(value, except).map(|(name, it)| (name.clone(), it.clone())).collect()
+        };
+        let mut read = copy(object, "metadata");
+        read["metadata"] = copy(&object["metadata"], "managedFields");
+        let Ok(mut read) = self.normalize(read) else { return false };
+        self.apply_defaults(&mut read);
+        let is_same = |a: &Value, b: &Value, except: &str| {
+            other_members(a, except).eq(other_members(b, except))
+        };
+        is_same(&read, object, "metadata")
+            && is_same(&read["metadata"], &object["metadata"], "managedFields")
+            && is_within_depth(object, DEPTH_MAX)
+    }
+
     /// Returns the stored bytes as they are, if decoding and defaults do not change them. This
     /// holds for almost every object that this release has written, and takes half the time to find
     /// out.
@@ -165,6 +205,22 @@ impl BuiltInReader {
             fields: self.selectable_fields(&value),
             is_outdated: false,
         })
+    }
+}
+
+fn other_members<'a>(
+    object: &'a Value,
+    except: &str,
+) -> impl Iterator<Item = (&'a String, &'a Value)> {
+    object.as_object().into_iter().flatten().filter(move |(name, _)| name.as_str() != except)
+}
+
+fn is_within_depth(value: &Value, depth: usize) -> bool {
+    let fits = |inner: &Value| depth > 0 && is_within_depth(inner, depth - 1);
+    match value {
+        Value::Array(items) => items.iter().all(fits),
+        Value::Object(members) => members.values().all(fits),
+        _ => true,
     }
 }
 
@@ -193,7 +249,6 @@ fn without_field_owners(stored: &[u8]) -> Option<Vec<u8>> {
 
 /// Returns whether valid JSON is an object on one line that a full parse certainly accepts.
 fn is_plain_set(json: &str) -> bool {
-    const DEPTH_MAX: usize = 64;
     let (mut depth, mut is_text, mut bytes) = (0, false, json.bytes());
     while let Some(byte) = bytes.next() {
         match byte {
@@ -210,7 +265,18 @@ fn is_plain_set(json: &str) -> bool {
 }
 
 impl StoredReader for BuiltInReader {
+    fn expect_write(&self, object: &Value, json: &Bytes) {
+        if json.len() <= OBJECT_BYTES_MAX && self.reads_as_written(object) {
+            let fields = self.selectable_fields(object);
+            self.expected.push(ReadObject { json: json.clone(), fields, is_outdated: false });
+        }
+    }
+
     fn read(&self, stored: &[u8]) -> Result<ReadObject, InvalidObject> {
+        if let Some(written) = self.expected.take(stored) {
+            return Ok(written);
+        }
+        self.parses.inc();
         if let Some(unchanged) = self.read_unchanged(stored) {
             return Ok(unchanged);
         }

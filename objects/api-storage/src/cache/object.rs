@@ -32,6 +32,10 @@ pub trait StoredReader: fmt::Debug + Send + Sync {
     /// Decodes a stored value. *Errors*: the reason why the value is not an object of this
     /// resource.
     fn read(&self, stored: &[u8]) -> Result<ReadObject, InvalidObject>;
+
+    /// Takes note of an object that this process is about to store as `json`, so that reading the
+    /// same bytes can cost less. This never changes the result of [`Self::read`].
+    fn expect_write(&self, _object: &serde_json::Value, _json: &Bytes) {}
 }
 
 /// A stored value is not an object of its resource.

@@ -7,6 +7,12 @@ use std::collections::HashMap;
 
 use schema::Value;
 
+/// The fields outside `spec` on which references depend. The node authorizer parses no others.
+pub const FIELDS_OUTSIDE_SPEC: [(&str, &[&str]); 2] = [
+    ("metadata", &["annotations", "name", "namespace"]),
+    ("status", &["extendedResourceClaimStatus", "resourceClaimStatuses"]),
+];
+
 /// An object that a node may need.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct RelatedObject {

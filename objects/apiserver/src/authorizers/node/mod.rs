@@ -11,6 +11,7 @@ mod relations;
 mod tests;
 
 use std::borrow::Cow;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 
 use api_base::access::action::{ActedOn, Action, ActionObject};
@@ -50,6 +51,8 @@ pub(crate) struct NodeAuthorizer {
     /// The static rules for every node, used for requests that do not depend on a specific object.
     rules: Vec<PolicyRule>,
     filled: watch::Sender<usize>,
+    /// The secret key of the fingerprints, without which a client cannot aim at a collision.
+    hasher: RandomState,
 }
 
 impl NodeAuthorizer {
@@ -60,6 +63,7 @@ impl NodeAuthorizer {
             relations: RwLock::default(),
             rules: PolicyRule::from_role(&role.unwrap_or_default()),
             filled: watch::Sender::default(),
+            hasher: RandomState::new(),
         })
     }
 
@@ -88,15 +92,29 @@ impl NodeAuthorizer {
         };
         match followed {
             FollowEvent::All(objects) => {
-                let edges = objects.iter().map(|object| (key(object), edges_of(resource, object)));
+                let edges = objects.iter().filter_map(|object| {
+                    let parts = copy_referring_parts(object)?;
+                    let edges = edges_of(resource, object, &parts);
+                    Some((key(object), self.hasher.hash_one(&parts), edges))
+                });
                 let edges: Vec<_> = edges.collect();
                 let mut relations = self.relations.write();
                 relations.clear(resource);
-                edges.into_iter().for_each(|(reason, edges)| relations.put(reason, edges));
+                for (reason, fingerprint, edges) in edges {
+                    relations.put(reason, fingerprint, edges);
+                }
             }
             FollowEvent::Put(object) => {
-                let edges = edges_of(resource, &object);
-                self.relations.write().put(key(&object), edges);
+                let reason = key(&object);
+                let Some(parts) = copy_referring_parts(&object) else {
+                    return self.relations.write().remove(&reason);
+                };
+                // Most writes of a pod change only other parts of its status.
+                let fingerprint = self.hasher.hash_one(&parts);
+                if !self.relations.read().is_current(&reason, fingerprint) {
+                    let edges = edges_of(resource, &object, &parts);
+                    self.relations.write().put(reason, fingerprint, edges);
+                }
             }
             FollowEvent::Gone(object) => self.relations.write().remove(&key(&object)),
             // The authorizer stays synced, because the requests of all users wait for that.
@@ -326,20 +344,38 @@ fn authorize_node(node: &str, verb: &str, on: &ActedOn<'_>) -> Result<(), Denial
     }
 }
 
-/// Returns the edges that an object adds to the graph from objects to nodes.
-fn edges_of(resource: &'static str, object: &Object) -> Vec<(RelatedObject, RelationEnd)> {
+/// Returns the JSON of the parts of an object that its edges depend on, or `None` if it has none.
+fn copy_referring_parts(object: &Object) -> Option<Vec<u8>> {
     if object.field("spec.nodeName") == Some("") {
-        return Vec::new();
+        return None;
     }
-    // These parts refer to no object, and take most of the time to parse.
-    let mut json = Vec::from(object.json());
-    for path in [["metadata", "managedFields"], ["status", "containerStatuses"]] {
-        if let Some(part) = find_member(&json, &path) {
-            json.splice(part, *b"null");
+    let json = object.json();
+    let mut parts = b"{\"spec\":".to_vec();
+    parts.extend_from_slice(&json[find_member(&json, &["spec"])?]);
+    for (section, names) in references::FIELDS_OUTSIDE_SPEC {
+        let members = &json[find_member(&json, &[section]).unwrap_or_default()];
+        parts.extend(format!(",\"{section}\":").bytes());
+        for (index, name) in names.iter().enumerate() {
+            parts.push(if index == 0 { b'{' } else { b',' });
+            parts.extend(format!("\"{name}\":").bytes());
+            let value = find_member(members, &[name]).map(|range| &members[range]);
+            parts.extend_from_slice(value.unwrap_or(b"null"));
         }
+        parts.push(b'}');
     }
+    parts.push(b'}');
+    Some(parts)
+}
+
+/// Returns the edges that an object adds to the graph from objects to nodes.
+fn edges_of(
+    resource: &'static str,
+    object: &Object,
+    parts: &[u8],
+) -> Vec<(RelatedObject, RelationEnd)> {
+    registry::parse_counter("node_authorizer", resource).inc();
     // Parsing cannot fail, because a cache holds only valid JSON.
-    let value: Value = serde_json::from_slice(&json).unwrap_or_default();
+    let value: Value = serde_json::from_slice(parts).unwrap_or_default();
     let own = RelatedObject::new(resource, object.namespace().unwrap_or_default(), object.name());
     if resource == "persistentvolumes" {
         let Some((claim, secrets)) = references::of_persistent_volume(&value) else {

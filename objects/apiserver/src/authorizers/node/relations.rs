@@ -28,13 +28,23 @@ pub(super) enum RelationEnd {
 #[derive(Debug, Default)]
 pub(super) struct Relations {
     edges: HashMap<RelatedObject, OutgoingEdges>,
-    /// The edges that each object added to the graph.
-    by_reason: HashMap<RelatedObject, Vec<(RelatedObject, RelationEnd)>>,
+    /// The edges that each object added to the graph, with a fingerprint of the fields behind them.
+    by_reason: HashMap<RelatedObject, (u64, Vec<(RelatedObject, RelationEnd)>)>,
 }
 
 impl Relations {
+    /// Returns whether the edges of the object `reason` come from fields with this fingerprint.
+    pub(super) fn is_current(&self, reason: &RelatedObject, fingerprint: u64) -> bool {
+        self.by_reason.get(reason).is_some_and(|(known, _)| *known == fingerprint)
+    }
+
     /// Replaces the edges that the object `reason` adds to the graph.
-    pub(super) fn put(&mut self, reason: RelatedObject, edges: Vec<(RelatedObject, RelationEnd)>) {
+    pub(super) fn put(
+        &mut self,
+        reason: RelatedObject,
+        fingerprint: u64,
+        edges: Vec<(RelatedObject, RelationEnd)>,
+    ) {
         self.remove(&reason);
         for (from, to) in &edges {
             let edges = self.edges.entry(from.clone()).or_default();
@@ -46,13 +56,13 @@ impl Relations {
             }
         }
         if !edges.is_empty() {
-            self.by_reason.insert(reason, edges);
+            self.by_reason.insert(reason, (fingerprint, edges));
         }
     }
 
     /// Removes the edges that the object `reason` added to the graph.
     pub(super) fn remove(&mut self, reason: &RelatedObject) {
-        for (from, to) in self.by_reason.remove(reason).unwrap_or_default() {
+        for (from, to) in self.by_reason.remove(reason).unwrap_or_default().1 {
             let Some(edges) = self.edges.get_mut(&from) else { continue };
             match to {
                 RelationEnd::Node(node) => decrement(&mut edges.nodes, &node),
