@@ -21,6 +21,8 @@ use crate::source::{CALL_TIMEOUTS, SourceMember};
 
 /// The election timeouts after which a switch is undone. Held calls time out later than that.
 pub(crate) const SWITCH_TIMEOUTS: u32 = 4;
+/// How often a switch tries to copy users that keep changing.
+const USER_COPIES_MAX: usize = 3;
 
 impl Follower {
     /// Carries out a command, and returns the state after it. `now_us` is the Unix time.
@@ -178,9 +180,12 @@ impl Follower {
         }
         self.approach().await?;
         self.compare_all_members(source_revision).await?;
-        self.copy_users(&link, state, true).await?;
-        // That call gives way to a concurrent change of users.
-        self.wait_for_copied_users().await.map(|()| link)
+        for _ in 0..USER_COPIES_MAX {
+            if self.copy_users(&link, state, true).await? {
+                return Ok(link);
+            }
+        }
+        Err(EtcdError::Timeout.into())
     }
 
     /// Runs the last steps of a switch while no writes are accepted, and returns the microseconds

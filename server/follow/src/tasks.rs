@@ -131,14 +131,14 @@ impl Follower {
         });
         let users = self.repeat("users", period, 2 * tick, || async {
             let (state, link, _) = self.steady_link().await?;
-            self.copy_users(&link, &state, false).await
+            self.copy_users(&link, &state, false).await.map(drop)
         });
         let hashes = self.repeat("hashes", period, self.settings.compare_interval, || async {
             // This scan must not delay the writes that a switch or an election has held.
             sleep(tick).await;
             let (state, link, _) = self.steady_link().await?;
             self.compare_hashes(&link, state.phase().copies_source()).await?;
-            self.copy_users(&link, &state, true).await
+            self.copy_users(&link, &state, true).await.map(drop)
         });
         tokio::join!(copy, leases, users, hashes, self.publish_reports());
     }

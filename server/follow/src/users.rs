@@ -17,7 +17,7 @@ use raft_proto::log::mirror::Part;
 use store::auth::{AuthState, ROOT};
 use tonic::Code;
 
-use crate::error::{FollowError, Result, reject};
+use crate::error::{FollowError, Result, reject, tolerate};
 use crate::follower::{Follower, FollowerSettings};
 use crate::link::StoreLink;
 
@@ -148,13 +148,13 @@ impl Follower {
     }
 
     /// Copies the users if they differ, or with `if_unsure` also if they might. In a primary, a
-    /// difference is an error.
+    /// difference is an error. Returns false if a concurrent change has outdated the copy.
     pub(crate) async fn copy_users(
         &self,
         link: &StoreLink,
         state: &FollowState,
         if_unsure: bool,
-    ) -> Result {
+    ) -> Result<bool> {
         let replaces = Some(self.auth_status());
         let is_primary = !state.phase().copies_source();
         let FollowerSettings { election_timeout, request_timeout, .. } = self.settings;
@@ -164,13 +164,19 @@ impl Follower {
             tokio::time::sleep(if is_primary { request_timeout } else { election_timeout }).await;
             differs = self.users_differ(link).await?;
         }
-        if !differs.unwrap_or(if_unsure && !is_primary) || replaces != Some(self.auth_status()) {
-            return Ok(());
+        if !differs.unwrap_or(if_unsure && !is_primary) {
+            return Ok(true);
+        }
+        if replaces != Some(self.auth_status()) {
+            return Ok(false);
         }
         if is_primary {
             return Err(FollowError::Diverged("the source has other users or roles".to_owned()));
         }
         let users = self.dialer()?.snapshot(link).await?.users;
-        self.mirror(state, Part::Users(MirroredUsers { replaces, ..users })).await
+        let copied = self.mirror(state, Part::Users(MirroredUsers { replaces, ..users })).await;
+        // Either side may have changed during the download.
+        Ok(tolerate(EtcdError::FollowStateChanged, copied)?.is_some()
+            && self.users_differ(link).await? != Some(true))
     }
 }
