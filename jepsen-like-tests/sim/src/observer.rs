@@ -380,6 +380,8 @@ impl Publisher for ObservingPublisher {
             observer.found(format_args!("installed {revision} after {:?}", seen.revision));
         }
         (seen.revision, seen.jumped) = (Some(revision.0), true);
+        // A damaged disk spoils the new state too, which the member can only learn anew.
+        seen.rejected_by.clear();
         drop(seen);
         observer.has_installed.store(true, Ordering::Relaxed);
         inner.installed(revision);
