@@ -15,10 +15,9 @@ pub struct PipelineLimits {
     pub batch_bytes_max: usize,
     /// The number of commands at which a batch or a forwarded call is full.
     pub batch_commands_max: usize,
-    /// The maximum number of submitted batches that are not yet committed. Two keep the disk and
-    /// the network busy while the next batch collects all pending commands; more would only make
-    /// batches smaller.
-    pub batches_uncommitted_max: usize,
+    /// The bytes of uncommitted commands at which no further batch is submitted. The commands
+    /// beyond it wait for their client's turn.
+    pub uncommitted_bytes_max: usize,
     /// The maximum number of lease revoke commands that are moved ahead of other commands in one
     /// batch.
     pub urgent_commands_max: usize,
@@ -46,7 +45,7 @@ impl PipelineLimits {
     pub const DEFAULT: Self = Self {
         batch_bytes_max: BATCH_BYTES_MAX,
         batch_commands_max: BATCH_COMMANDS_MAX,
-        batches_uncommitted_max: 2,
+        uncommitted_bytes_max: 2 * BATCH_BYTES_MAX,
         urgent_commands_max: 1024,
         append_entries_max: 512,
         appends_in_flight_max: 64,
@@ -65,6 +64,14 @@ pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The maximum number of commands in one batch.
 pub(crate) const BATCH_COMMANDS_MAX: usize = 4096;
+
+/// The number of uncommitted batches from which the next batch collects commands for
+/// [`BATCH_SPACING`]. Two keep a fast disk and network busy, and more would only be smaller.
+pub(crate) const BATCHES_UNSPACED_MAX: u32 = 2;
+
+/// The time between further batches, for each uncommitted batch. It stays short beside a commit, so
+/// a command rarely misses the next sync, and a commit of 100 ms has only about 30 batches.
+pub(crate) const BATCH_SPACING: Duration = Duration::from_micros(100);
 
 /// The default limit on commands that are queued, not committed or not applied.
 pub(crate) const PENDING_COMMANDS_MAX: usize = 65_536;

@@ -49,8 +49,8 @@ pub const HTTP2_STREAM_WINDOW: u32 = 2 * 1024 * 1024;
 pub const HTTP2_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 /// The maximum HTTP/2 frame size. With large frames, large list pages need fewer writes.
 pub const HTTP2_FRAME_BYTES_MAX: u32 = 64 * 1024;
-/// The maximum number of keys that a read may return on a shared serving thread. Larger reads run
-/// on separate threads. This is twice kubectl's page size.
+/// The maximum number of keys in a medium list, which never waits behind larger lists. This is
+/// twice kubectl's page size.
 pub const PAGE_KEYS_MAX: i64 = 1000;
 /// The size of a snapshot chunk. It is four times etcd's, because each chunk costs client and
 /// server a message, and every client accepts messages of this size.

@@ -44,7 +44,7 @@ pub(crate) fn draw(world: &SimWorld, plan: &SimPlan, process: ProcessName) -> Tu
 fn lower_pipeline(dice: &mut Dice, limits: &mut PipelineLimits) {
     lower(dice, &mut limits.batch_bytes_max, &[1, 100, 500]);
     lower(dice, &mut limits.batch_commands_max, &[1, 2, 3]);
-    lower(dice, &mut limits.batches_uncommitted_max, &[1]);
+    lower(dice, &mut limits.uncommitted_bytes_max, &[1, 200]);
     lower(dice, &mut limits.urgent_commands_max, &[1]);
     limits.urgent_commands_max = limits.urgent_commands_max.min(limits.batch_commands_max);
     // With one entry per round trip, a distant follower could not catch up within the deadlines.

@@ -1,19 +1,19 @@
 //! Batches pending commands into log entries.
 //!
-//! A batch is submitted as soon as fewer than `batches_uncommitted_max` batches are uncommitted. A
-//! lone command is therefore submitted immediately; under load, all commands that arrived while the
-//! disk and the network were busy share one entry. There is no timer and no fixed batch size.
-//! Nothing is submitted while this member's log has too many unsynced bytes.
+//! A lone command is submitted immediately. Under load, the commands that arrive until a batch
+//! commits, or for [`BATCH_SPACING`], share one entry. Nothing is submitted while too many bytes
+//! are uncommitted or unsynced, and the waiting clients then fill every second batch in turns.
 //!
 //! Invariants: an admitted command has exactly one outcome: applied, certainly not accepted (its
 //! waiter is notified), or unknown. A command is written in the term it is bound to, or not at all.
-//! Lease revokes go first, because a full queue must not keep leases alive.
+//! Lease revokes go first, because a full queue must not keep leases alive. Any other command that
+//! names no client is written after all commands that were queued before it.
 //!
-//! Must not know: the contents of commands, except which a full queue must admit.
+//! Must not know: the contents of commands, except which a full queue must admit or prefer.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, Fatal, ForwardReason};
 use openraft::raft::ClientWriteResult;
@@ -24,13 +24,15 @@ use proto::etcdserverpb::alarm_request::AlarmAction;
 use raft_proto::log::{Batch, Command, command};
 use store::Reader;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::admission::{Admission, Permit, Reserve};
+use super::turns::{Pick, Priority, TurnQueue};
 use crate::Raft;
 use crate::apply::waiters::Waiters;
 use crate::config::MemberConfig;
 use crate::errors::ProposeError;
-use crate::limits::PipelineLimits;
+use crate::limits::{BATCH_SPACING, BATCHES_UNSPACED_MAX, PipelineLimits};
 use crate::log::RunningLog;
 use crate::types::{Callback, EncodedBatch, TypeConfig};
 
@@ -58,9 +60,12 @@ struct BatcherState {
 
 #[derive(Default)]
 struct Queue {
-    urgent: VecDeque<QueuedCommand>,
-    ordinary: VecDeque<QueuedCommand>,
-    batches_uncommitted: usize,
+    commands: TurnQueue<QueuedCommand>,
+    /// Whether the next batch is filled in turns. With turns alone, a large command would wait
+    /// until each of many clients had written as many bytes.
+    takes_turns: bool,
+    batches_uncommitted: u32,
+    bytes_uncommitted: usize,
     /// The number of live [`BatcherPause`] guards.
     pauses: usize,
 }
@@ -105,23 +110,18 @@ impl Batcher {
     /// [`ProposeError::Stopped`].
     pub(crate) fn enqueue(
         &self,
-        command: Command,
+        mut command: Command,
         term: u64,
     ) -> Result<WakeGuard<'_>, ProposeError> {
         if self.shared.closed.load(Ordering::Acquire) {
             return Err(ProposeError::Stopped);
         }
-        let urgent = matches!(command.request, Some(command::Request::LeaseRevoke(_)));
+        let client = command.header.as_mut().map_or(0, |header| std::mem::take(&mut header.client));
         let bytes = command.encoded_len();
         let permit = self.shared.admission.admit(bytes, reserve_for(&command))?;
+        let priority = priority_of(&command, client, bytes);
         let queued = QueuedCommand { command, term, bytes, permit };
-        let mut queue = self.shared.queue.lock();
-        if urgent {
-            queue.urgent.push_back(queued)
-        } else {
-            queue.ordinary.push_back(queued)
-        }
-        drop(queue);
+        self.shared.queue.lock().commands.push(priority, queued);
         // Order: a wake-up that is already pending comes after this command was queued.
         let was_pending = self.shared.wakeup_pending.swap(true, Ordering::AcqRel);
         Ok(WakeGuard((!was_pending).then_some(&*self.shared)))
@@ -137,7 +137,7 @@ impl Batcher {
     pub(crate) fn close(&self) {
         self.shared.closed.store(true, Ordering::Release);
         let mut queue = self.shared.queue.lock();
-        let left: Vec<QueuedCommand> = queue.take_all();
+        let left: Vec<QueuedCommand> = queue.commands.take_all();
         drop(queue);
         for queued in left {
             self.shared.waiters.fail(id_of(&queued.command), ProposeError::Stopped);
@@ -147,12 +147,20 @@ impl Batcher {
 
     /// Submits batches to openraft until the batcher closes. Exactly one task runs this function.
     pub(crate) async fn run(self, raft: Raft) {
+        let mut submitted_at = Instant::now();
         while !self.shared.closed.load(Ordering::Acquire) {
             self.shared.log.backlog().wait_until_below(self.shared.unsynced_bytes_max).await;
+            let now = Instant::now();
+            let spaced_until = submitted_at + self.shared.queue.lock().spacing();
+            if now < spaced_until {
+                drop(tokio::time::timeout_at(spaced_until, self.shared.wakeup.notified()).await);
+                continue;
+            }
             let Some(taken) = self.shared.queue.lock().take_batch(&self.shared.limits) else {
                 self.shared.wakeup.notified().await;
                 continue;
             };
+            submitted_at = now;
             if self.submit(&raft, taken).await.is_err() {
                 self.close();
             }
@@ -169,6 +177,7 @@ impl Batcher {
         let mut permits: Option<Permit> = None;
         // All commands in a batch have the same term.
         let term = taken.first().map_or(0, |queued| queued.term);
+        let uncommitted_bytes = Some(bytes_of(&taken));
         for queued in taken {
             ids.push(id_of(&queued.command));
             commands.push(queued.command);
@@ -179,7 +188,7 @@ impl Batcher {
         }
         let state_machine_version = self.shared.reader.state_machine_version();
         let batch = Batch { state_machine_version, commands };
-        let ticket = InFlightBatch { batcher: self.clone(), ids, uncommitted: true, permits };
+        let ticket = InFlightBatch { batcher: self.clone(), ids, uncommitted_bytes, permits };
         let write = raft.write(EncodedBatch::encode(batch)).with_leader(term);
         write.responder(ticket.into_callback()).await
     }
@@ -228,24 +237,47 @@ impl Drop for WakeGuard<'_> {
 }
 
 impl Queue {
+    /// Returns how long after the previous batch the next one may be taken.
+    fn spacing(&self) -> Duration {
+        if self.batches_uncommitted < BATCHES_UNSPACED_MAX || self.commands.is_empty() {
+            return Duration::ZERO;
+        }
+        BATCH_SPACING * self.batches_uncommitted
+    }
+
     /// Takes the next batch if one may be submitted, and counts it as uncommitted.
     fn take_batch(&mut self, limits: &PipelineLimits) -> Option<Vec<QueuedCommand>> {
-        if self.pauses > 0 || self.batches_uncommitted >= limits.batches_uncommitted_max {
+        if self.pauses > 0 || self.bytes_uncommitted >= limits.uncommitted_bytes_max {
             return None;
         }
         let mut taken = Vec::new();
         let mut free_bytes = limits.batch_bytes_max;
-        take_into(&mut taken, &mut free_bytes, &mut self.urgent, limits.urgent_commands_max);
-        take_into(&mut taken, &mut free_bytes, &mut self.ordinary, limits.batch_commands_max);
+        let mut take = |pick, commands_max| {
+            take_into(&mut taken, &mut free_bytes, &mut self.commands, pick, commands_max);
+        };
+        take(Pick::Urgent, limits.urgent_commands_max);
+        if self.takes_turns {
+            take(Pick::InTurn, limits.batch_commands_max);
+        }
+        take(Pick::Oldest, limits.batch_commands_max);
         if taken.is_empty() {
             return None;
         }
+        self.takes_turns = !self.takes_turns;
         self.batches_uncommitted += 1;
+        self.bytes_uncommitted += bytes_of(&taken);
         Some(taken)
     }
+}
 
-    fn take_all(&mut self) -> Vec<QueuedCommand> {
-        self.urgent.drain(..).chain(self.ordinary.drain(..)).collect()
+fn priority_of(command: &Command, client: u64, bytes: usize) -> Priority {
+    use command::Request::{DeleteRange, LeaseGrant, LeaseRevoke, Put, Txn};
+    match command.request {
+        Some(LeaseRevoke(_)) => Priority::Urgent,
+        Some(Put(_) | DeleteRange(_) | Txn(_) | LeaseGrant(_)) if client != 0 => {
+            Priority::Client { id: client, bytes }
+        }
+        _ => Priority::None,
     }
 }
 
@@ -271,26 +303,30 @@ fn reserve_for(command: &Command) -> Reserve {
 fn take_into(
     taken: &mut Vec<QueuedCommand>,
     free_bytes: &mut usize,
-    from: &mut VecDeque<QueuedCommand>,
+    from: &mut TurnQueue<QueuedCommand>,
+    pick: Pick,
     commands_max: usize,
 ) {
     while taken.len() < commands_max {
-        let Some(next) = from.front() else { return };
-        let is_full = next.bytes > *free_bytes;
-        if taken.first().is_some_and(|first| is_full || first.term != next.term) {
-            return;
-        }
+        let fits = |next: &QueuedCommand| {
+            taken.first().is_none_or(|first| next.bytes <= *free_bytes && first.term == next.term)
+        };
+        let Some(next) = from.pop_if(pick, fits) else { return };
         *free_bytes = free_bytes.saturating_sub(next.bytes);
-        taken.extend(from.pop_front());
+        taken.push(next);
     }
 }
 
-/// Tracks an in-flight batch: releases its uncommitted slot and its permits, and notifies its
+fn bytes_of(commands: &[QueuedCommand]) -> usize {
+    commands.iter().map(|queued| queued.bytes).sum()
+}
+
+/// Tracks an in-flight batch: releases its uncommitted bytes and its permits, and notifies its
 /// waiters if the batch fails.
 struct InFlightBatch {
     batcher: Batcher,
     ids: Vec<u64>,
-    uncommitted: bool,
+    uncommitted_bytes: Option<usize>,
     permits: Option<Permit>,
 }
 
@@ -305,8 +341,11 @@ impl InFlightBatch {
     }
 
     fn committed(&mut self) {
-        if std::mem::take(&mut self.uncommitted) {
-            self.batcher.shared.queue.lock().batches_uncommitted -= 1;
+        if let Some(bytes) = self.uncommitted_bytes.take() {
+            let mut queue = self.batcher.shared.queue.lock();
+            queue.batches_uncommitted -= 1;
+            queue.bytes_uncommitted -= bytes;
+            drop(queue);
             self.batcher.shared.wakeup.notify_one();
         }
     }

@@ -1,6 +1,7 @@
 //! Tests of in-process clusters with one, three or five members on an in-memory network, and
 //! of the log.
 
+mod batching;
 mod cancelled_callers;
 mod cluster;
 mod damaged_snapshots;

@@ -5,78 +5,94 @@
 
 use std::sync::Arc;
 
+use proto::etcdserverpb::range_request::SortTarget;
 use proto::etcdserverpb::request_op::Request;
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use store::Reader;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::PAGE_KEYS_MAX;
 
-/// A list without a page limit is read on the serving thread if it finds at most this many keys.
-/// The number is low because the size of the values is not known before they are read.
+/// A request is read on the serving thread if it can return at most this many keys. The number is
+/// low because the size of the values is not known before they are read.
 const SMALL_LIST_KEYS_MAX: i64 = 16;
+
+/// The slots of one class of lists, which waiting clients get in turns.
+pub(crate) struct ListQueue {
+    slots: Arc<Semaphore>,
+    /// Only one list of each lane waits for a slot. Clients rarely share a lane.
+    lanes: Box<[Mutex<()>]>,
+}
+
+impl ListQueue {
+    fn new(slots: usize) -> Self {
+        let lanes = (0..=u8::MAX).map(|_| Mutex::new(())).collect();
+        Self { slots: Arc::new(Semaphore::new(slots)), lanes }
+    }
+
+    /// Waits for a slot, behind at most one list of each other client.
+    pub(crate) async fn acquire(&self, client: u64) -> OwnedSemaphorePermit {
+        let _turn = self.lanes[usize::from(client.to_le_bytes()[0])].lock().await;
+        Arc::clone(&self.slots).acquire_owned().await.expect("the semaphore is never closed")
+    }
+}
 
 /// The slots for reads that run on threads of their own. Medium and large lists wait separately.
 pub(crate) struct ListQueues {
-    medium: Arc<Semaphore>,
-    large: Arc<Semaphore>,
+    medium: ListQueue,
+    large: ListQueue,
 }
 
 impl ListQueues {
     /// Creates queues that each let `slots` reads run at a time.
     pub(crate) fn new(slots: usize) -> Self {
-        Self { medium: Arc::new(Semaphore::new(slots)), large: Arc::new(Semaphore::new(slots)) }
+        Self { medium: ListQueue::new(slots), large: ListQueue::new(slots) }
     }
 
     /// Returns the queue for a range, or `None` if the serving thread can read it.
-    pub(crate) fn for_range(
-        &self,
-        reader: &Reader,
-        request: &RangeRequest,
-    ) -> Option<&Arc<Semaphore>> {
+    pub(crate) fn for_range(&self, reader: &Reader, request: &RangeRequest) -> Option<&ListQueue> {
         let mut size = ReadSize::default();
         size.add_range(reader, request);
         self.for_size(&size)
     }
 
     /// Returns the queue for a read-only transaction. The ranges of both branches count.
-    pub(crate) fn for_txn(&self, reader: &Reader, request: &TxnRequest) -> Option<&Arc<Semaphore>> {
+    pub(crate) fn for_txn(&self, reader: &Reader, request: &TxnRequest) -> Option<&ListQueue> {
         let mut size = ReadSize::default();
         size.add_txn(reader, request);
         self.for_size(&size)
     }
 
-    fn for_size(&self, size: &ReadSize) -> Option<&Arc<Semaphore>> {
+    fn for_size(&self, size: &ReadSize) -> Option<&ListQueue> {
         if size.is_large() {
             return Some(&self.large);
         }
-        (size.unpaged_keys > SMALL_LIST_KEYS_MAX).then_some(&self.medium)
+        (size.keys > SMALL_LIST_KEYS_MAX).then_some(&self.medium)
     }
 }
 
 /// An estimate of the number of keys that a request may return.
 #[derive(Default)]
 struct ReadSize {
-    /// The number of single-key reads plus the page limits of paginated ranges.
-    paged_keys: i64,
-    /// The number of keys in all unpaginated ranges, as counted by the index.
-    unpaged_keys: i64,
+    /// A page counts with its limit, and any other range with the keys that the index has for it.
+    keys: i64,
 }
 
 impl ReadSize {
     fn is_large(&self) -> bool {
-        self.paged_keys + self.unpaged_keys > PAGE_KEYS_MAX
+        self.keys > PAGE_KEYS_MAX
     }
 
     fn add_range(&mut self, reader: &Reader, request: &RangeRequest) {
+        let reads_all_values = request.sort_target() == SortTarget::Value;
         if request.range_end.is_empty() || request.count_only {
-            self.paged_keys += 1;
-        } else if (1..=PAGE_KEYS_MAX - self.paged_keys).contains(&request.limit) {
-            self.paged_keys += request.limit;
+            self.keys += 1;
+        } else if (1..=PAGE_KEYS_MAX - self.keys).contains(&request.limit) && !reads_all_values {
+            self.keys += request.limit;
         } else if !self.is_large() {
             // If the count fails, the read fails at once with the same error.
             let count = RangeRequest { count_only: true, ..request.clone() };
-            self.unpaged_keys += reader.range(&count).map_or(0, |response| response.count);
+            self.keys += reader.range(&count).map_or(0, |response| response.count);
         }
     }
 
@@ -126,14 +142,16 @@ mod tests {
     fn a_list_queues_only_behind_lists_of_the_same_size_class() {
         let (store, queues) = (filled_store(), ListQueues::new(1));
         let reader = store.reader();
-        let _running = queues.large.try_acquire().expect("a free slot");
-        let free_slots = |queue: Option<&Arc<Semaphore>>| queue.map(|it| it.available_permits());
+        let _running = queues.large.slots.try_acquire().expect("a free slot");
+        let free_slots = |queue: Option<&ListQueue>| queue.map(|it| it.slots.available_permits());
         let (small, medium, large) = (None, Some(1), Some(0));
         for (request, expected) in [
             (range("", 10_000), small),
             (range("0003", 0), small),
             (range("0003", 10_000), small),
-            (range("9", 500), small),
+            (range("9", 16), small),
+            (range("9", 500), medium),
+            (RangeRequest { sort_target: SortTarget::Value.into(), ..range("9", 1) }, large),
             (RangeRequest { count_only: true, ..range("9", 0) }, small),
             (RangeRequest { revision: 4, ..range("9", 0) }, small),
             (range("1000", 0), medium),

@@ -96,7 +96,7 @@ impl Member {
         if involves_source && caller.successor_id() == 0 {
             return Box::pin(self.propose_with_source(&identity, caller, request)).await;
         }
-        self.propose_as(&identity, caller.author(), self.hash_password(request).await?, 0).await
+        self.propose_as(&identity, caller, self.hash_password(request).await?, 0).await
     }
 
     /// Sends a write to the source, to this cluster or to both, as the phase of the move requires.
@@ -126,7 +126,7 @@ impl Member {
             let auth_status = || (self.reader.auth_enabled(), self.reader.auth_revision());
             let is_copy = changes_users && self.reader.follow_phase().copies_source();
             let before = is_copy.then(auth_status);
-            match (self.propose_as(identity, caller.author(), hashed.clone(), 0).await, accepted) {
+            match (self.propose_as(identity, caller, hashed.clone(), 0).await, accepted) {
                 (Err(ServeError::Etcd(EtcdError::NotPrimary)), _) => {}
                 // The leader has copied the change already, or this cluster lacks an earlier one.
                 (Err(ServeError::Etcd(error)), Some(response))
@@ -219,25 +219,25 @@ impl Member {
         request: command::Request,
         fence_term: u64,
     ) -> Result<CommandReply, ServeError> {
-        self.propose_as(&CallerIdentity::default(), "", request, fence_term).await
+        self.propose_as(&CallerIdentity::default(), &Caller::member(), request, fence_term).await
     }
 
     /// Proposes a command on behalf of `identity`.
     pub(crate) fn propose_as(
         &self,
         identity: &CallerIdentity,
-        author: &str,
+        caller: &Caller,
         request: command::Request,
         fence_term: u64,
     ) -> impl Future<Output = Result<CommandReply, ServeError>> {
-        self.propose_with_fences(identity, author, request, fence_term, 0)
+        self.propose_with_fences(identity, caller, request, fence_term, 0)
     }
 
     /// This is the only place that sets a command's header; a follower forwards it unchanged.
     pub(super) async fn propose_with_fences(
         &self,
         identity: &CallerIdentity,
-        author: &str,
+        caller: &Caller,
         request: command::Request,
         fence_term: u64,
         fence_index: u64,
@@ -252,12 +252,13 @@ impl Member {
             fence_index,
             successor_id: identity.successor_id,
             time_ms: if self.config.backup.archives.is_empty() { 0 } else { archive::now_ms() },
-            author: author.to_owned(),
+            author: caller.author().to_owned(),
+            client: caller.client(),
         });
         let outcome = if !self.consensus.must_delegate(&command) {
             let outcome = self.consensus.propose(command).await;
             outcome.inspect(|outcome| self.publishing.assert_published(outcome.revision))
-        } else if !author.is_empty() && self.full_disk().is_some() {
+        } else if !caller.author().is_empty() && self.full_disk().is_some() {
             // Only an API server names an author. Its caches have stopped with this member, so the
             // controllers that read them must not keep their Lease.
             Err(raft::ProposeError::NoLeader)

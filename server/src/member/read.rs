@@ -3,20 +3,18 @@
 //! Invariant: a linearizable read waits for the read index before it is authorized. Must not know:
 //! gRPC and HTTP.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use proto::etcdserverpb::{RangeRequest, TxnRequest};
 use proto::spliced;
-use proto::status::EtcdError;
 use raft::ReadIndexError;
 use store::auth::Call;
 use store::{ReadError, Reader, StorageError, validate};
-use tokio::sync::Semaphore;
 
 use super::Member;
 use super::auth::Caller;
 use super::error::ServeError;
+use super::large_reads::ListQueue;
 
 impl Member {
     /// Waits until a local read sees everything that was committed before the call.
@@ -66,7 +64,7 @@ impl Member {
         // this read apply to it.
         let identity = self.authorize(caller, Call::Range(&request)).await?;
         let response = if let Some(queue) = self.list_queues.for_range(&self.reader, &request) {
-            self.read_in_turn(queue, move |reader| reader.range(&request)).await?
+            self.read_in_turn(queue, caller, move |reader| reader.range(&request)).await?
         } else {
             self.reader.range(&request)?
         };
@@ -89,7 +87,7 @@ impl Member {
         self.check_readable(caller)?;
         let identity = self.authorize(caller, Call::Txn(&request)).await?;
         let response = if let Some(queue) = self.list_queues.for_txn(&self.reader, &request) {
-            self.read_in_turn(queue, move |reader| reader.read_txn(&request)).await?
+            self.read_in_turn(queue, caller, move |reader| reader.read_txn(&request)).await?
         } else {
             self.reader.read_txn(&request)?
         };
@@ -103,10 +101,11 @@ impl Member {
     /// *Cancellation*: a read that has begun continues, and keeps its slot until it ends.
     async fn read_in_turn<T: Send + 'static>(
         &self,
-        queue: &Arc<Semaphore>,
+        queue: &ListQueue,
+        caller: &Caller,
         read: impl FnOnce(&Reader) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ServeError> {
-        let slot = Arc::clone(queue).acquire_owned().await.map_err(|_| EtcdError::Stopped)?;
+        let slot = queue.acquire(caller.client()).await;
         let reading = self.read_blocking(move |reader| {
             let _slot = slot;
             read(reader)

@@ -1,9 +1,10 @@
-//! Work on a blocking thread, which continues after its client has gone away.
+//! Work on a blocking thread, which clients get in turns, and which continues after its client has
+//! gone away.
 
 use std::sync::mpsc;
 use std::time::Duration;
 
-use engram_server::client_service;
+use engram_server::{ConnectionInfo, client_service};
 use proto::etcdserverpb as pb;
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -55,6 +56,36 @@ fn cancelled_list_keeps_its_slot_until_it_has_been_read() {
         let before = node.member.reader().operation_counts().ranges;
         release.await;
         assert_eq!(node.member.reader().operation_counts().ranges - before, 1);
+    });
+}
+
+#[test]
+fn page_waits_for_one_queued_page_of_a_flooding_client() {
+    runtime_with_one_blocking_thread().block_on(async {
+        let node = one_with("--max-concurrent-lists 1").await;
+        let release = occupy_blocking_thread();
+        let page_from = async |port| {
+            let mut page = tonic::Request::new(pb::RangeRequest {
+                key: "k".into(),
+                range_end: "l".into(),
+                limit: 500,
+                serializable: true,
+                ..Default::default()
+            });
+            let mut connection = ConnectionInfo::default();
+            connection.remote = Some(([127, 0, 0, 1], port).into());
+            page.extensions_mut().insert(connection);
+            KvClient::new(client_service(&node.member)).range(page).await.expect("a page");
+        };
+        let mut pages = [1, 1, 1, 1, 2].map(|port| Box::pin(page_from(port)));
+        for page in &mut pages {
+            cancel(page).await;
+        }
+        release.await;
+        // The other two pages are not polled, so one that got the slot would keep it.
+        let [running, queued, _, _, other] = &mut pages;
+        let served = futures::future::join3(running, queued, other);
+        tokio::time::timeout(Duration::from_secs(30), served).await.expect("its turn has come");
     });
 }
 

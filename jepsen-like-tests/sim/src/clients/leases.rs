@@ -83,6 +83,7 @@ pub(crate) async fn renew_once(
     id: i64,
 ) -> Result<pb::LeaseKeepAliveResponse> {
     let request = rpc::once(&pb::LeaseKeepAliveRequest { id });
-    let mut responses = rpc::send(process, WORKER, "Lease/LeaseKeepAlive", request, false).await?;
+    let mut responses =
+        rpc::send(process, WORKER, "Lease/LeaseKeepAlive", request, false, 0).await?;
     Ok(rpc::decode(responses.message().await?.context("the stream ended")?))
 }

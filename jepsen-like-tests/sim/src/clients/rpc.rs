@@ -221,7 +221,8 @@ impl RpcClient {
                 let longest_ms = *self.dice.pick(&[2_000, 4_000, 12_000]);
                 self.dice.millis(500, longest_ms)
             };
-            let opening = send(&process, &self.user, rpc, requests, self.dice.chance(400));
+            let port = self.name.bytes().map(u16::from).sum();
+            let opening = send(&process, &self.user, rpc, requests, self.dice.chance(400), port);
             let result = self.await_step(&process, timeout, opening).await;
             let (name, member) = (&self.name, process.observer.process);
             let has_answered = matches!(result, Ok(_) | Err(CallFailure::Rejected(_)));
@@ -332,18 +333,22 @@ impl RpcClient {
     }
 }
 
-/// Sends the requests of a call to a process.
+/// Sends the requests of a call to a process, which serves the clients' ports in turns.
 pub(super) fn send(
     process: &SimProcess,
     user: &str,
     rpc: &str,
     requests: BoxStream<'static, Bytes>,
     requires_leader: bool,
+    port: u16,
 ) -> BoxFuture<'static, Result<Streaming<Bytes>, Status>> {
     let method = METHODS.iter().find(|it| rpc.ends_with(it.name) && rpc_name(it) == rpc);
     let method = method.expect("the server has the method");
     let path = format!("/{}/{}", method.service.name(), method.name);
     let mut request = Request::new(EncodedRequests(requests));
+    let mut connection = server::ConnectionInfo::default();
+    connection.remote = Some(([127, 0, 0, 1], port).into());
+    request.extensions_mut().insert(connection);
     if requires_leader {
         let value = MetadataValue::from_static(REQUIRE_LEADER_ON);
         request.metadata_mut().insert(REQUIRE_LEADER, value);

@@ -8,7 +8,6 @@ use proto::status::EtcdError;
 use raft_proto::log::command;
 use store::{AuthEffect, Response};
 
-use super::CallerIdentity;
 use super::passwords::NO_PASSWORD_USER;
 use super::tokens::{SimpleTokens, TokenKind};
 use crate::member::Member;
@@ -102,7 +101,7 @@ impl Member {
             simple_token: SimpleTokens::random_prefix(),
         };
         let request = command::Request::Authenticate(request);
-        let applied = self.propose_as(&CallerIdentity::default(), "", request, 0).await?;
+        let applied = self.propose_fenced(request, 0).await?;
         match applied.response {
             Response::Auth(AuthEffect::Token { token, .. }) => Ok(token),
             _ => Err(ServeError::Unknown("the response does not match the request")),

@@ -4,6 +4,7 @@
 //! Must not know: tokens and users.
 
 use std::fmt;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
@@ -54,6 +55,15 @@ impl Caller {
 
     pub(crate) fn author(&self) -> &str {
         self.author.as_deref().unwrap_or_default()
+    }
+
+    /// Returns the client in whose turn the call is served: its connection, and the user for whom
+    /// an API server writes. A member's own calls have 0. So does a replay, which must not overtake
+    /// the requests of its earlier connections.
+    pub(crate) fn client(&self) -> u64 {
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        let record = self.record().filter(|_| self.successor_id == 0);
+        record.map_or(0, |record| hasher.hash_one((record.origin.remote, &self.author)))
     }
 
     /// Returns the cluster whose replay the client claims to send, or 0. This keeps a former

@@ -16,7 +16,7 @@ use super::deadlines::KnownLease;
 use super::succession::{Fence, new_term_extension};
 use crate::limits::{LEASE_HANDOVER_TIMEOUT, LEASE_REVOKES_IN_FLIGHT_MAX, LEASE_SCAN_INTERVAL};
 use crate::member::Member;
-use crate::member::auth::CallerIdentity;
+use crate::member::auth::{Caller, CallerIdentity};
 use crate::member::error::ServeError;
 
 /// Deadlines of revoked leases are removed once the deadlines outnumber the leases by this many.
@@ -77,7 +77,10 @@ impl Fence {
 
     async fn propose(self, member: &Member, request: command::Request) -> Result<(), ServeError> {
         let identity = CallerIdentity::default();
-        member.propose_with_fences(&identity, "", request, self.term, self.index).await.map(drop)
+        member
+            .propose_with_fences(&identity, &Caller::member(), request, self.term, self.index)
+            .await
+            .map(drop)
     }
 }
 
