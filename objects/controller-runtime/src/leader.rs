@@ -39,9 +39,6 @@ const OVERDUE_AFTER: Duration = Duration::from_secs(20);
 
 /// How long a holder without peers leaves the Lease unwritten. It records a duration that is longer
 /// by this time, so every other candidate still waits until the holder has stopped.
-///
-/// A store that serves only reads goes unnoticed for this long, while nodes cannot renew their own
-/// Leases. Together with the deadline and a suspension, it must stay below their grace period.
 const QUIET_PERIOD: Duration = Duration::from_secs(15);
 
 static LEADING: LazyLock<&Family<IntGauge, 1>> = LazyLock::new(|| {
@@ -255,8 +252,9 @@ impl Candidate {
     /// Keeps renewing the Lease, and returns when it is lost.
     async fn keep_renewing(&mut self, term: &Term) {
         let mut last_attempt = Instant::now();
+        let mut suspension_max = self.election.suspension_max;
         loop {
-            let deadline = term.deadline() + self.election.suspension_max;
+            let deadline = term.deadline() + suspension_max;
             let renewal = async {
                 tokio::time::sleep_until(last_attempt + self.election.retry_period).await;
                 last_attempt = Instant::now();
@@ -266,11 +264,19 @@ impl Candidate {
             match outcome.filter(|_| Instant::now() < deadline) {
                 Some((began, Ok(true))) => {
                     term.deadline.send_replace(began + self.election.renew_deadline);
+                    suspension_max = self.election.suspension_max;
                 }
                 Some((_, Ok(false))) => {
                     return tracing::warn!("another instance took the leader lease");
                 }
-                Some((_, Err(error))) => tracing::warn!(%error, "the lease was not renewed"),
+                Some((_, Err(error))) => {
+                    tracing::warn!(%error, "the lease was not renewed");
+                    // The store may have served only reads during the quiet period, so that healthy
+                    // nodes have been silent since it began.
+                    if self.quiet.is_some() {
+                        suspension_max = self.election.suspension_max.saturating_sub(QUIET_PERIOD);
+                    }
+                }
                 None => return tracing::warn!("the lease could not be renewed in time"),
             }
         }
@@ -329,7 +335,8 @@ impl Candidate {
         // Treat a conflict as an ordinary error rather than as a lost Lease, because an earlier
         // renewal may have arrived late.
         let held = self.api.replace(&self.election.lease, &PostParams::default(), &wanted).await?;
-        self.quiet = held.metadata.resource_version.map(|version| (version, quiet_until));
+        let version = held.metadata.resource_version.filter(|_| is_alone);
+        self.quiet = version.map(|version| (version, quiet_until));
         Ok(true)
     }
 

@@ -20,6 +20,7 @@ struct FakeCluster {
     /// All versions of the Lease that were written.
     writes: Mutex<Vec<Value>>,
     has_peers: AtomicBool,
+    is_full: AtomicBool,
 }
 
 impl ElectionPeers for FakeCluster {
@@ -44,6 +45,9 @@ impl FakeCluster {
             async move {
                 let body = request.into_body().collect_bytes().await.expect("a body");
                 if let Ok(mut lease) = serde_json::from_slice::<Value>(&body) {
+                    if cluster.is_full.load(Relaxed) {
+                        return http::Response::builder().status(500).body(String::new());
+                    }
                     let mut writes = cluster.writes.lock();
                     lease["metadata"]["resourceVersion"] = writes.len().to_string().into();
                     writes.push(lease);
@@ -53,6 +57,7 @@ impl FakeCluster {
         });
         let mut election = Election::new("test", identity, Duration::from_secs(6));
         election.peers = Some(Arc::<Self>::clone(self));
+        election.suspension_max = Duration::from_secs(15);
         let client = Client::new(respond, "default");
         tokio::spawn(lead(client, election, CancellationToken::new(), |_| pending()))
     }
@@ -86,5 +91,16 @@ async fn long_lease_delays_neither_a_restart_nor_a_restore() {
         run_for(seconds, &mut cluster.campaign("me")).await;
         assert_eq!(cluster.lease()["spec"]["holderIdentity"], holder);
         assert_eq!(cluster.writes.lock().len(), 1 + usize::from(holder == "me"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn term_on_a_store_that_rejects_writes_ends_as_soon_as_with_peers() {
+    for has_peers in [true, false] {
+        let cluster = Arc::new(FakeCluster { has_peers: has_peers.into(), ..Default::default() });
+        let mut leader = cluster.campaign("leader");
+        run_for(1, &mut leader).await;
+        cluster.is_full.store(true, Relaxed);
+        assert!(timeout(Duration::from_secs(20), leader).await.is_ok(), "peers: {has_peers}");
     }
 }
