@@ -175,6 +175,9 @@ impl Follower {
         }
         let users = self.dialer()?.snapshot(link).await?.users;
         let copied = self.mirror(state, Part::Users(MirroredUsers { replaces, ..users })).await;
+        if self.state().sequence != state.sequence {
+            return Err(EtcdError::FollowStateChanged.into());
+        }
         // Either side may have changed during the download.
         Ok(tolerate(EtcdError::FollowStateChanged, copied)?.is_some()
             && self.users_differ(link).await? != Some(true))
