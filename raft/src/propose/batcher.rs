@@ -61,13 +61,22 @@ struct BatcherState {
 #[derive(Default)]
 struct Queue {
     commands: TurnQueue<QueuedCommand>,
-    /// Whether the next batch is filled in turns. With turns alone, a large command would wait
-    /// until each of many clients had written as many bytes.
-    takes_turns: bool,
+    next_fill: BatchFill,
     batches_uncommitted: u32,
     bytes_uncommitted: usize,
     /// The number of live [`BatcherPause`] guards.
     pauses: usize,
+}
+
+/// The order in which a batch is filled. With turns alone, a large command would wait until each of
+/// many clients had written as many bytes.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum BatchFill {
+    #[default]
+    ByArrival,
+    InTurns,
+    /// Not even revocations go first, because they have left no space for the oldest command.
+    OldestOnly,
 }
 
 struct QueuedCommand {
@@ -113,15 +122,18 @@ impl Batcher {
         mut command: Command,
         term: u64,
     ) -> Result<WakeGuard<'_>, ProposeError> {
-        if self.shared.closed.load(Ordering::Acquire) {
-            return Err(ProposeError::Stopped);
-        }
         let client = command.header.as_mut().map_or(0, |header| std::mem::take(&mut header.client));
         let bytes = command.encoded_len();
         let permit = self.shared.admission.admit(bytes, reserve_for(&command))?;
         let priority = priority_of(&command, client, bytes);
         let queued = QueuedCommand { command, term, bytes, permit };
-        self.shared.queue.lock().commands.push(priority, queued);
+        let mut queue = self.shared.queue.lock();
+        // Order: `close` sets the flag before it empties the queue.
+        if self.shared.closed.load(Ordering::Acquire) {
+            return Err(ProposeError::Stopped);
+        }
+        queue.commands.push(priority, queued);
+        drop(queue);
         // Order: a wake-up that is already pending comes after this command was queued.
         let was_pending = self.shared.wakeup_pending.swap(true, Ordering::AcqRel);
         Ok(WakeGuard((!was_pending).then_some(&*self.shared)))
@@ -253,17 +265,25 @@ impl Queue {
         let mut taken = Vec::new();
         let mut free_bytes = limits.batch_bytes_max;
         let mut take = |pick, commands_max| {
+            let before = taken.len();
             take_into(&mut taken, &mut free_bytes, &mut self.commands, pick, commands_max);
+            taken.len() > before
         };
-        take(Pick::Urgent, limits.urgent_commands_max);
-        if self.takes_turns {
+        if self.next_fill != BatchFill::OldestOnly {
+            take(Pick::Urgent, limits.urgent_commands_max);
+        }
+        if self.next_fill == BatchFill::InTurns {
             take(Pick::InTurn, limits.batch_commands_max);
         }
-        take(Pick::Oldest, limits.batch_commands_max);
+        let has_oldest = take(Pick::Oldest, limits.batch_commands_max);
         if taken.is_empty() {
             return None;
         }
-        self.takes_turns = !self.takes_turns;
+        self.next_fill = match self.next_fill {
+            BatchFill::InTurns => BatchFill::ByArrival,
+            _ if has_oldest || self.commands.is_empty() => BatchFill::InTurns,
+            _ => BatchFill::OldestOnly,
+        };
         self.batches_uncommitted += 1;
         self.bytes_uncommitted += bytes_of(&taken);
         Some(taken)

@@ -106,7 +106,13 @@ async fn large_put_waits_for_twice_the_queue_that_it_has_found() {
             put_as(member, client, 100_000).await;
         }
     }));
-    let (_, revision) = tokio::join!(flood, async {
+    // The large put does not fit beside a revocation.
+    let revocations = join_all((0..200).map(|number| async move {
+        sleep_virtual(SYNC / 10 * number).await;
+        let request = Some(Request::LeaseRevoke(LeaseRevokeRequest { id: 1 }));
+        member.propose(Command { header: None, request }).await.expect("accepted");
+    }));
+    let (_, _, revision) = tokio::join!(flood, revocations, async {
         sleep_virtual(SYNC / 2).await;
         put_as(member, 1000, 1_400_000).await
     });
