@@ -348,8 +348,8 @@ impl PageRun {
             let Some(targets) = line.strip_prefix("make ") else {
                 bail!("`{line}`: only make targets run dry");
             };
-            let mut make = Command::new("make");
-            make.arg("-n").args(targets.split_whitespace()).current_dir(&self.root);
+            let mut make = Command::new("bash");
+            make.arg("-c").arg(format!("make -n {targets}")).current_dir(&self.root);
             let output = make.env_remove("MAKEFLAGS").output().context("running make -n")?;
             let stderr = String::from_utf8_lossy(&output.stderr);
             ensure!(output.status.success(), "make has no `{targets}`: {stderr}");
