@@ -34,6 +34,7 @@ pub(crate) struct RocksCheckpoint {
     open_engine: OpenEngine,
     /// The checkpoint's database, opened read-only when a row is first requested.
     opened: OnceLock<ExitSafeDb>,
+    _pin: Arc<()>,
 }
 
 impl RocksCheckpoint {
@@ -43,6 +44,7 @@ impl RocksCheckpoint {
         checksums: &Mutex<Checksums>,
         options: &RocksOptions,
         open_engine: OpenEngine,
+        pin: Arc<()>,
     ) -> Result<Self, StorageError> {
         // The checkpoint's own flush may end too early; see `Database::flush`.
         database.flush()?;
@@ -55,6 +57,7 @@ impl RocksCheckpoint {
             options: *options,
             open_engine,
             opened: OnceLock::new(),
+            _pin: pin,
         };
         created.files = created.describe(checksums)?;
         Ok(created)

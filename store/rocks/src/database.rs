@@ -17,7 +17,7 @@ use store::engine::{Operation, Space, WriteBatch};
 
 use crate::exit::ExitSafeDb;
 use crate::manifest::{self, required_file_error};
-use crate::options::{Existence, RocksOptions, block_cache, database_options, families};
+use crate::options::{Existence, Levels, RocksOptions, block_cache, database_options, families};
 
 /// The texts with which RocksDB reports a missing file.
 const MISSING_FILE: [&str; 2] = ["No such file", "does not exist"];
@@ -192,6 +192,15 @@ impl Database {
                 "{errors} failed background jobs; check the free disk space"
             ))),
         }
+    }
+
+    /// Changes the levels of the history, which can start merges at once.
+    pub(crate) fn set_history_levels(&self, levels: &Levels) -> Result<(), StorageError> {
+        let options = [
+            ("max_bytes_for_level_base", &*levels.first_bytes.to_string()),
+            ("max_bytes_for_level_multiplier", &*levels.growth.to_string()),
+        ];
+        self.db.set_options_cf(self.family(Space::KeyValues), &options).map_err(engine_error)
     }
 
     pub(crate) fn file_bytes(&self) -> Result<u64, StorageError> {

@@ -42,6 +42,12 @@ pub struct Rocks {
     sizes: KnownSizes,
     flushes_started: AtomicU64,
     flushes_finished: AtomicU64,
+    saves_space: AtomicBool,
+    /// The value of `saves_space` for which RocksDB has its levels, unless that is unknown.
+    levels_save_space: Mutex<Option<bool>>,
+    /// Each checkpoint and each scan of a snapshot holds a clone. They keep replaced files on disk,
+    /// so a merge would take space instead of freeing it.
+    pins: Arc<()>,
     /// Set when another generation has replaced this one. Its directory is then deleted when the
     /// last reader is done.
     retired: AtomicBool,
@@ -75,6 +81,9 @@ impl Rocks {
             sizes: KnownSizes::default(),
             flushes_started: AtomicU64::new(0),
             flushes_finished: AtomicU64::new(0),
+            saves_space: AtomicBool::new(false),
+            levels_save_space: Mutex::new(Some(false)),
+            pins: Arc::default(),
             retired: AtomicBool::new(false),
             reserve: None,
         };
@@ -109,6 +118,17 @@ impl Rocks {
     fn draw_on_reserve(&self) {
         let bytes = || self.options.rewrite_bytes(self.file_bytes());
         self.reserve.iter().for_each(|reserve| reserve.make_available(bytes()));
+    }
+
+    /// Gives RocksDB the levels for `saves_space`. The caller has drawn on the reserve.
+    fn update_levels(&self) {
+        let mut current = self.levels_save_space.lock().expect("the lock is not poisoned");
+        let wanted = self.saves_space.load(Ordering::Relaxed) && Arc::strong_count(&self.pins) == 1;
+        if *current != Some(wanted) {
+            let changed = self.database().set_history_levels(&self.options.history_levels(wanted));
+            // RocksDB also saves its options in a file. That can fail without harm to the data.
+            *current = changed.is_ok().then_some(wanted);
+        }
     }
 
     fn measure(&self) -> Result<(), StorageError> {
@@ -202,7 +222,11 @@ impl Engine for Rocks {
 
     fn snapshot(&self) -> Box<dyn EngineSnapshot + '_> {
         let database = self.database();
-        Box::new(RocksSnapshot { database, snapshot: database.reads().snapshot() })
+        Box::new(RocksSnapshot {
+            database,
+            pins: &self.pins,
+            snapshot: database.reads().snapshot(),
+        })
     }
 
     fn flush(&self) -> Result<(), StorageError> {
@@ -211,6 +235,7 @@ impl Engine for Rocks {
         let flushed = self.database().flush();
         self.flushes_finished.fetch_add(1, Ordering::SeqCst);
         flushed?;
+        self.update_levels();
         self.measure()
     }
 
@@ -232,12 +257,15 @@ impl Engine for Rocks {
         self.draw_on_reserve();
         // RocksDB reports a missing table as an ordinary error, and not as damage.
         self.database().verify_files()?;
+        let pin = Arc::clone(&self.pins);
+        self.update_levels();
         let created = RocksCheckpoint::create(
             self.database(),
             dir,
             &self.checksums,
             &self.options,
             Self::open_checkpoint,
+            pin,
         )?;
         Ok(Box::new(created))
     }
@@ -247,6 +275,10 @@ impl Engine for Rocks {
         self.database().flush()?;
         self.database().compact_all()?;
         self.measure()
+    }
+
+    fn set_saving_space(&self, saves_space: bool) {
+        self.saves_space.store(saves_space, Ordering::Relaxed);
     }
 
     fn row_cache_bytes(&self) -> usize {
@@ -261,6 +293,7 @@ impl Engine for Rocks {
 
 struct RocksSnapshot<'a> {
     database: &'a Database,
+    pins: &'a Arc<()>,
     snapshot: Snapshot<'a>,
 }
 
@@ -271,6 +304,7 @@ impl EngineSnapshot for RocksSnapshot<'_> {
     }
 
     fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError> {
+        let _pin = Arc::clone(self.pins);
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(to);
         // A full scan would push the blocks of other reads out of the cache.

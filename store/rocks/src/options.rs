@@ -32,6 +32,29 @@ impl RocksOptions {
     pub(crate) fn rewrite_bytes(&self, file_bytes: u64) -> u64 {
         (self.write_buffer_bytes as u64 / 5 * 6).min(2 * file_bytes)
     }
+
+    fn table_bytes(&self, space: Space) -> u64 {
+        let share = if space == Space::Meta { 8 } else { 1 };
+        self.write_buffer_bytes as u64 * 2 / 5 / share
+    }
+
+    /// Returns the levels of the history. Deletions wait in the upper levels, where RocksDB weighs
+    /// them by the average size of a value (docs/adr/0041-fewer-bytes-for-an-update.md).
+    pub(crate) fn history_levels(&self, saves_space: bool) -> Levels {
+        if saves_space {
+            // The one upper level only splits the deletions, because no file fits into it.
+            Levels { first_bytes: 512, growth: 1e12 }
+        } else {
+            Levels { first_bytes: self.table_bytes(Space::KeyValues), growth: 4.0 }
+        }
+    }
+}
+
+/// The sizes above which RocksDB merges a level into the next.
+pub(crate) struct Levels {
+    pub(crate) first_bytes: u64,
+    /// The factor by which each level is larger than the one before it.
+    pub(crate) growth: f64,
 }
 
 impl Default for RocksOptions {
@@ -127,15 +150,23 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
             // index knows which rows exist, and rows are written in key order, so files do not
             // overlap.
             family.set_write_buffer_size(options.write_buffer_bytes);
-            // An MVCC compaction deletes most rows of a range. Rewrite such files promptly, so that
-            // scans do not skip over the tombstones every time.
-            family.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+            if space == Space::Meta {
+                // Summaries are cheap to rewrite, and each start and MVCC compaction scans them.
+                family.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+            } else {
+                family.set_max_bytes_for_level_multiplier(options.history_levels(false).growth);
+                // A merge that a timer starts would not draw on the disk reserve.
+                family.set_ttl(0);
+                // While space is saved, RocksDB takes the whole state for pending work. The number
+                // of unmerged flushes still slows writers down.
+                family.set_soft_pending_compaction_bytes_limit(0);
+                family.set_hard_pending_compaction_bytes_limit(0);
+            }
             // A RocksDB compaction frees its input only when it ends, so it must fit into the disk
             // reserve; otherwise no defragmentation could free space. With a small first level,
             // the deletions of one flush are split up before they are merged with the files that
             // hold their rows.
-            let share = if space == Space::Meta { 8 } else { 1 };
-            let file_bytes = options.write_buffer_bytes as u64 * 2 / 5 / share;
+            let file_bytes = options.table_bytes(space);
             family.set_target_file_size_base(file_bytes);
             family.set_max_bytes_for_level_base(file_bytes);
             // The limit exceeds the size of a flush, so that a flushed file can move down the

@@ -60,6 +60,7 @@ struct EngineState {
     current: Image,
     flushed: Image,
     faults: Faults,
+    saves_space: bool,
 }
 
 impl Memory {
@@ -79,6 +80,11 @@ impl Memory {
         self.lock().faults = faults;
     }
 
+    /// Returns the last value of [`Engine::set_saving_space`], which has no other effect here.
+    pub fn saves_space(&self) -> bool {
+        self.lock().saves_space
+    }
+
     fn lock(&self) -> MutexGuard<'_, EngineState> {
         self.state.lock().expect("no code panics while it holds the engine's state")
     }
@@ -89,7 +95,7 @@ impl Memory {
 
     fn from_image(image: Image) -> Self {
         let state =
-            EngineState { flushed: image.clone(), current: image, faults: Faults::default() };
+            EngineState { flushed: image.clone(), current: image, ..EngineState::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 }
@@ -167,6 +173,10 @@ impl Engine for Memory {
 
     fn reclaim(&self) -> Result<(), StorageError> {
         Ok(())
+    }
+
+    fn set_saving_space(&self, saves_space: bool) {
+        self.lock().saves_space = saves_space;
     }
 
     fn file_bytes(&self) -> u64 {

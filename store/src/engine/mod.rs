@@ -165,6 +165,10 @@ pub trait Engine: Send + Sync {
     /// is slow.
     fn reclaim(&self) -> Result<(), StorageError>;
 
+    /// Sets whether the following flushes lead to the prompt removal of deleted rows from the
+    /// files. Otherwise the engine may collect deletions, so that it rewrites each file less often.
+    fn set_saving_space(&self, _saves_space: bool) {}
+
     /// Returns the bytes of all files and of unflushed writes. The call is cheap, and the result
     /// may be a few MiB out of date.
     fn file_bytes(&self) -> u64;

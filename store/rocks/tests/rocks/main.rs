@@ -1,6 +1,7 @@
 //! Tests of the RocksDB engine, and of the store on top of it.
 
 mod bytes_read;
+mod bytes_written;
 mod damaged_checkpoints;
 mod engine_rocks;
 mod exit;
