@@ -104,7 +104,7 @@ pub struct Retention {
     /// State is flushed when this many bytes of entries were applied since the last flush.
     pub flush_bytes: u64,
     /// State is flushed when entries were applied and this much time has passed since the last
-    /// flush.
+    /// flush. A member with few writes waits 20 times as long.
     pub flush_interval: Duration,
     /// The number of entries before the flushed state that are kept for lagging followers.
     pub keep_entries: u64,

@@ -8,13 +8,15 @@
 use std::time::Duration;
 
 /// The sizes of the batches and windows between a proposal and the store. The simulation lowers
-/// them, so that a few clients fill them. *Shape*: each is at least 1, and at most its default.
+/// them, so that a few clients fill them. *Shape*: each is at least 1, and no maximum is raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PipelineLimits {
     /// The size at which a batch or a forwarded call is full, in bytes.
     pub batch_bytes_max: usize,
     /// The number of commands at which a batch or a forwarded call is full.
     pub batch_commands_max: usize,
+    /// The size from which a batch is compressed, in bytes. A sync writes whole pages anyway.
+    pub compressed_bytes_min: usize,
     /// The bytes of uncommitted commands at which no further batch is submitted. The commands
     /// beyond it wait for their client's turn.
     pub uncommitted_bytes_max: usize,
@@ -45,6 +47,7 @@ impl PipelineLimits {
     pub const DEFAULT: Self = Self {
         batch_bytes_max: BATCH_BYTES_MAX,
         batch_commands_max: BATCH_COMMANDS_MAX,
+        compressed_bytes_min: 4 << 10,
         uncommitted_bytes_max: 2 * BATCH_BYTES_MAX,
         urgent_commands_max: 1024,
         append_entries_max: 512,
@@ -61,6 +64,10 @@ impl PipelineLimits {
 /// The maximum encoded size of a batch of several commands, in bytes. A single larger command gets
 /// a batch of its own.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The largest batch that is compressed, in bytes. A larger one would delay the heartbeats. This is
+/// a part of the log's format, because a reader rejects a larger size.
+pub(crate) const COMPRESSED_BATCH_BYTES_MAX: usize = 2 << 20;
 
 /// The maximum number of commands in one batch.
 pub(crate) const BATCH_COMMANDS_MAX: usize = 4096;

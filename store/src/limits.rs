@@ -20,6 +20,9 @@ pub const LEASE_FENCE_VERSION: u32 = 4;
 /// successor, and slows writers.
 pub const SUCCESSION_VERSION: u32 = 4;
 
+/// The state machine version from which the log may have compressed batches.
+pub const COMPRESSION_VERSION: u32 = 4;
+
 /// The state machine version that has client limits, prefix quotas and repairs.
 pub const CONTROLS_VERSION: u32 = 3;
 

@@ -19,6 +19,8 @@ pub(crate) fn draw(world: &SimWorld, plan: &SimPlan, process: ProcessName) -> Tu
         lease_checkpoint_interval: plan.lease_checkpoint_interval,
         ..Tuning::default()
     };
+    // The clients' values are small, so no batch has the usual size for compression.
+    tuning.pipeline.compressed_bytes_min = 1;
     if !world.has(Feature::SmallLimits) {
         return tuning;
     }

@@ -34,6 +34,7 @@ use crate::clock;
 use crate::features::Feature;
 use crate::observer::Observer;
 use crate::random::Dice;
+use crate::rare::RareState;
 use crate::trace::fnv;
 use crate::triggers::Trigger;
 use crate::world::SimWorld;
@@ -389,6 +390,14 @@ impl SharedNetwork {
                 *last = vote.term.max(*last);
             }
             self.world.check("network", noted.map(drop));
+            for entry in &request.entries {
+                if matches!(entry.payload, Some(Payload::CompressedBatch(_))) {
+                    self.world.reach(match entry.term == vote.term {
+                        true => RareState::CompressedBatchSent,
+                        false => RareState::CompressedBatchInherited,
+                    });
+                }
+            }
         }
         if self.world.is_planted(Canary::AlteredEntry)
             && to == 2
@@ -440,13 +449,14 @@ fn count_fault(links: &mut Vec<(usize, usize)>, link: (usize, usize), begins: bo
 
 /// Changes the value of the entry's first command if that is a put, and returns whether it did.
 fn alter(entry: &mut raft_proto::log::Entry) -> bool {
-    if let Some(Payload::Batch(batch)) = &mut entry.payload
-        && let Ok(mut decoded) = raft_proto::log::Batch::decode(batch.clone())
+    if let Some(received) = raft::types::entry_from_message(entry.clone())
+        && let raft::types::Payload::Normal(batch) = received.payload
+        && let Ok(mut decoded) = batch.take()
         && let Some(raft_proto::log::command::Request::Put(put)) =
             decoded.commands.first_mut().and_then(|command| command.request.as_mut())
     {
         put.value = bytes::Bytes::from_static(ALTERED);
-        *batch = decoded.encode_to_vec().into();
+        entry.payload = Some(Payload::Batch(decoded.encode_to_vec().into()));
         return true;
     }
     false

@@ -92,7 +92,8 @@ impl SimPlan {
             faults,
             retention: Retention {
                 flush_bytes: *dice.pick(&[2_000, 64 << 20]),
-                flush_interval: *dice.pick(&[Duration::from_secs(1), Duration::from_secs(5)]),
+                // A quiet member waits 20 times as long.
+                flush_interval: Duration::from_millis(*dice.pick(&[250, 250, 1000, 5000])),
                 keep_entries: *dice.pick(&[5, 50, 1000]),
                 keep_bytes: *dice.pick(&[1_000, 20_000, 1 << 20]),
             },

@@ -20,6 +20,10 @@ pub enum RareState {
     CrashBetweenWriteAndSync,
     /// A record was queued just after the log had found its queue empty.
     RecordQueuedDuringMark,
+    /// A compressed batch was replicated.
+    CompressedBatchSent,
+    /// A leader replicated a compressed batch of an earlier term.
+    CompressedBatchInherited,
     /// Another leader was elected while the leader was paused.
     PausedLeaderReplaced,
     /// A fault was injected when a member granted a vote.

@@ -69,6 +69,11 @@ impl Flusher {
         self.durable().await
     }
 
+    /// See [`Engine::set_saving_space`].
+    pub(crate) fn set_saving_space(&self, saves_space: bool) {
+        self.engine.read().set_saving_space(saves_space);
+    }
+
     async fn durable(&self) -> io::Result<SnapshotMeta> {
         let durable = self.apply.durable().await?;
         let (_, last_membership) = applied_state(&self.apply).await?;
@@ -128,7 +133,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             if let Payload::Normal(batch) = &entry.payload {
-                bytes += batch.bytes().len();
+                bytes += batch.plain_bytes();
             }
             taken.push((entry, responder));
             if taken.len() >= self.limits.apply_entries_max || bytes >= self.limits.apply_bytes_max

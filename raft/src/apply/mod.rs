@@ -163,7 +163,7 @@ impl Applier {
                 let batch = encoded.take().map_err(|error| {
                     StorageError::Damaged(format!("entry {log_id} is not a valid batch: {error}"))
                 })?;
-                self.counters.bytes.fetch_add(encoded.bytes().len() as u64, Ordering::Relaxed);
+                self.counters.bytes.fetch_add(encoded.plain_bytes() as u64, Ordering::Relaxed);
                 self.apply_batch(log_id, &batch)?;
             }
         }

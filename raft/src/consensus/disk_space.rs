@@ -13,7 +13,6 @@ use futures::{Stream, StreamExt as _};
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
-use prost::Message as _;
 use raft_proto::peer;
 use store::MemberId;
 use tokio::time::Instant;
@@ -23,6 +22,7 @@ use super::{Consensus, Core};
 use crate::errors::PeerError;
 use crate::runtime::blocking::BackgroundDrop;
 use crate::space::rules::{self, DiskBudget};
+use crate::types::plain_entry_bytes;
 
 /// The effects of a lack of disk space on a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub(super) fn admit_appends(
 ) -> BoxStream<'static, peer::AppendRequest> {
     let (core, error) = (Arc::clone(core), Arc::clone(error));
     let admitted = requests.take_while(move |request| {
-        let bytes = request.entries.iter().map(|entry| entry.encoded_len() as u64).sum();
+        let bytes = request.entries.iter().map(|entry| plain_entry_bytes(entry) as u64).sum();
         let last_index = request.entries.last().map_or(0, |entry| entry.index);
         let lag_entries = request.leader_commit.map_or(0, |at| at.index.saturating_sub(last_index));
         let fits = request.entries.is_empty() || admit_append(&core, bytes, lag_entries);

@@ -67,6 +67,15 @@ const LOW_DISK_LOG_BYTES: u64 = 8 << 20;
 /// The shrinkage of the state that is worth a flush on a full disk. *Units*: bytes.
 const FREED_BYTES_MIN: u64 = 4 << 20;
 
+/// The size of the unflushed commands below which a member is quiet. A flush writes about 250 kB
+/// however little has changed, and a start replays this much in a moment. *Units*: bytes.
+const QUIET_BYTES: u64 = 1 << 20;
+/// The factor by which a quiet member extends the time between flushes.
+const QUIET_INTERVALS: u32 = 20;
+
+/// The size of the engine's files and buffers that never counts as wasted. *Units*: bytes.
+const STATE_SLACK_BYTES: u64 = 8 << 20;
+
 impl Consensus {
     /// Keeps the log short while `is_low` is set. A lagging follower needs a snapshot sooner.
     pub fn set_disk_low(&self, is_low: bool) {
@@ -184,9 +193,16 @@ pub(crate) async fn run(core: Arc<Core>) {
         peak_bytes = state_bytes.max(peak_bytes);
         // A flush releases a part of the reserve, which the program that fills the disk then takes.
         let may_wait = core.space.is_full() && !has_freed_space(&core, peak_bytes - state_bytes);
+        let needs_space = needs_space_of_deleted_rows(&core);
+        core.flusher.set_saving_space(needs_space);
+        let is_quiet = bytes - flushed_bytes < QUIET_BYTES
+            && entries - flushed_entries < retention.keep_entries
+            && peak_bytes - state_bytes < FREED_BYTES_MIN
+            && !needs_space;
+        let interval = retention.flush_interval * if is_quiet { QUIET_INTERVALS } else { 1 };
         let due = bytes - flushed_bytes >= retention.flush_bytes
             || core.flushed_and_purged().map_or(0, |(flushed, _)| flushed) < reuse_cut
-            || flushed_at.elapsed() >= retention.flush_interval && !may_wait;
+            || flushed_at.elapsed() >= interval && !may_wait;
         if !due || entries == flushed_entries {
             continue;
         }
@@ -196,6 +212,18 @@ pub(crate) async fn run(core: Arc<Core>) {
             return;
         }
     }
+}
+
+/// Returns whether the engine must stop collecting deletions.
+///
+/// Its pending merges need space, so they begin while a second copy of the state still fits. The
+/// engine also misses a few large deleted rows among many small ones.
+fn needs_space_of_deleted_rows(core: &Core) -> bool {
+    let sizes = core.reader.sizes();
+    core.is_disk_low.load(Ordering::Relaxed)
+        // A budget counts commands, which are stored twice.
+        || core.space.is_short_after(sizes.total_bytes / 2)
+        || sizes.total_bytes > sizes.in_use_bytes / 2 * 3 + STATE_SLACK_BYTES
 }
 
 /// Returns whether the log must stay within two files. That lasts until there is ample space for a

@@ -19,7 +19,7 @@ pub trait LogEntry: Clone + Send + Sync + 'static {
     /// Appends the entry's on-disk encoding to `to`.
     fn encode(&self, to: &mut Vec<u8>);
 
-    /// Returns the entry's approximate memory size in bytes, for the cache limit.
+    /// Returns the entry's approximate size before compression, for the limits on memory.
     fn bytes(&self) -> usize;
 
     /// Decodes an entry. Returns `None` if the bytes were written by a release with an unknown

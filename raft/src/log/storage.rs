@@ -190,7 +190,7 @@ impl LogEntry for Entry {
     fn bytes(&self) -> usize {
         const FIXED: usize = 128;
         match &self.payload {
-            Payload::Normal(batch) => FIXED + batch.bytes().len(),
+            Payload::Normal(batch) => FIXED + batch.plain_bytes(),
             Payload::Blank | Payload::Membership(_) => FIXED,
         }
     }

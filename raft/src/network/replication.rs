@@ -23,7 +23,7 @@ use crate::apply::digest::Digests;
 use crate::errors::PeerError;
 use crate::limits::PipelineLimits;
 use crate::peer::{Lane, convert};
-use crate::types::{TypeConfig, to_store};
+use crate::types::{TypeConfig, plain_entry_bytes, to_store};
 
 /// The timeout for an append response, after which the stream is aborted.
 const APPEND_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -184,7 +184,6 @@ fn bounded_requests(
         let window = window.clone();
         let digests = Arc::clone(&digests);
         async move {
-            use prost::Message as _;
             let Some(request) = input.next().await else {
                 window.is_closed.store(true, Ordering::Release);
                 return None;
@@ -193,7 +192,7 @@ fn bounded_requests(
             message.sequence = sequence + 1;
             message.header = header;
             message.applied = digests.newest();
-            window.acquire(message.encoded_len()).await;
+            window.acquire(message.entries.iter().map(plain_entry_bytes).sum()).await;
             Some((message, (input, sequence + 1, None)))
         }
     })

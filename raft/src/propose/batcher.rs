@@ -201,7 +201,8 @@ impl Batcher {
         let state_machine_version = self.shared.reader.state_machine_version();
         let batch = Batch { state_machine_version, commands };
         let ticket = InFlightBatch { batcher: self.clone(), ids, uncommitted_bytes, permits };
-        let write = raft.write(EncodedBatch::encode(batch)).with_leader(term);
+        let encoded = EncodedBatch::encode(batch, self.shared.limits.compressed_bytes_min);
+        let write = raft.write(encoded).with_leader(term);
         write.responder(ticket.into_callback()).await
     }
 }

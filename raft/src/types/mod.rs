@@ -1,27 +1,24 @@
 //! The types openraft is instantiated with, and their translation to the messages that cross nodes.
 //!
 //! Invariants: one leader per term (`leader_id_std`), as etcd's clients read `raft_term`; a batch
-//! is encoded once, where it is proposed, and the same bytes are stored, sent and digested; what
+//! is encoded once, where it is proposed, and the same bytes are stored and sent; what
 //! crosses nodes or outlives a release is a message of `raft_proto::log`, never serde.
 //! Must not know: files, sockets, the store.
 
+mod batch;
 mod cause;
 pub(crate) mod membership;
 
-use std::fmt;
-use std::sync::Arc;
-
-use bytes::Bytes;
 use openraft::OptionalSend;
 use openraft::entry::RaftEntry as _;
 use openraft::impls::leader_id_std;
 use openraft::vote::{RaftLeaderId as _, RaftVote as _};
 use openraft_rt::deterministic_rng::DeterministicRng;
-use parking_lot::Mutex;
 use prost::Message as _;
 use raft_proto::log;
 
 pub use crate::runtime::core_runtime::CoreRuntime;
+pub use batch::EncodedBatch;
 pub use cause::CoreErrorCause;
 use membership::{decode_membership, encode_membership};
 
@@ -92,80 +89,6 @@ pub struct PeerNode {
     pub data_mark: Option<[u8; 16]>,
 }
 
-/// An encoded batch of commands, as carried by one log entry.
-///
-/// The log keeps entries in memory long after they are applied. The decoded commands are not kept,
-/// because each references the buffer that its request arrived in, which is many times larger than
-/// the command.
-#[derive(Clone)]
-pub struct EncodedBatch(Arc<EncodedBatchInner>);
-
-struct EncodedBatchInner {
-    bytes: Bytes,
-    /// The batch that the proposer encoded, until it is taken.
-    proposed: Mutex<Option<log::Batch>>,
-}
-
-impl EncodedBatch {
-    /// Encodes `batch`, and keeps it until it is applied, so that the proposer never has to decode
-    /// its own batch.
-    pub fn encode(batch: log::Batch) -> Self {
-        let bytes = Bytes::from(batch.encode_to_vec());
-        Self(Arc::new(EncodedBatchInner { bytes, proposed: Mutex::new(Some(batch)) }))
-    }
-
-    /// Wraps bytes from the log or from a peer. They are not decoded until they are applied.
-    pub fn from_bytes(bytes: Bytes) -> Self {
-        Self(Arc::new(EncodedBatchInner { bytes, proposed: Mutex::new(None) }))
-    }
-
-    /// The encoded batch.
-    pub fn bytes(&self) -> &Bytes {
-        &self.0.bytes
-    }
-
-    /// Returns the batch to apply. The bytes are decoded, except on the first call on the member
-    /// that proposed the batch.
-    ///
-    /// *Errors*: the bytes are not a valid batch. Entries are validated when they are proposed, so
-    /// this indicates corruption.
-    pub fn take(&self) -> Result<log::Batch, prost::DecodeError> {
-        let proposed = self.0.proposed.lock().take();
-        proposed.map_or_else(|| log::Batch::decode(self.0.bytes.clone()), Ok)
-    }
-}
-
-impl PartialEq for EncodedBatch {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.bytes == other.0.bytes
-    }
-}
-
-impl fmt::Debug for EncodedBatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "batch of {} bytes", self.0.bytes.len())
-    }
-}
-
-impl fmt::Display for EncodedBatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
-
-impl serde::Serialize for EncodedBatch {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0.bytes)
-    }
-}
-
-impl<'de> serde::Deserialize<'de> for EncodedBatch {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let bytes = Vec::<u8>::deserialize(deserializer)?;
-        Ok(Self::from_bytes(Bytes::from(bytes)))
-    }
-}
-
 type OnCommit = Box<dyn FnOnce(RaftLogId) + Send>;
 type OnComplete<T> = Box<dyn FnOnce(Option<T>) + Send>;
 
@@ -218,7 +141,7 @@ pub fn entry_to_message(entry: &Entry) -> log::Entry {
     use log::entry::Payload as Message;
     let payload = match &entry.payload {
         Payload::Blank => Message::Blank(log::Blank {}),
-        Payload::Normal(batch) => Message::Batch(batch.bytes().clone()),
+        Payload::Normal(batch) => batch.to_message(),
         Payload::Membership(membership) => Message::Membership(encode_membership(membership)),
     };
     log::Entry {
@@ -236,11 +159,23 @@ pub fn entry_from_message(message: log::Entry) -> Option<Entry> {
     let payload = match message.payload? {
         Message::Blank(_) => Payload::Blank,
         Message::Batch(bytes) => Payload::Normal(EncodedBatch::from_bytes(bytes)),
+        Message::CompressedBatch(batch) => Payload::Normal(EncodedBatch::from_compressed(batch)?),
         Message::Membership(bytes) | Message::MarkedMembership(bytes) => {
             Payload::Membership(decode_membership(&bytes)?)
         }
     };
     Some(Entry::new(log_id(message.term, message.index), payload))
+}
+
+/// Returns about the size that an entry would have without compression.
+pub(crate) fn plain_entry_bytes(entry: &log::Entry) -> usize {
+    let saved = match &entry.payload {
+        Some(log::entry::Payload::CompressedBatch(batch)) => {
+            (batch.plain_bytes as usize).saturating_sub(batch.block.len())
+        }
+        _ => 0,
+    };
+    entry.encoded_len() + saved
 }
 
 /// Builds an openraft log ID from a term and an index.
@@ -263,27 +198,4 @@ pub fn to_store(log_id: &RaftLogId) -> store::LogId {
 /// Builds a vote for `node_id` in `term`. `committed` means that the node won the election.
 pub fn vote(term: u64, node_id: u64, committed: bool) -> Vote {
     Vote::from_leader_id(leader_id_std::LeaderId::new(term, node_id), committed)
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::etcdserverpb::PutRequest;
-
-    use super::*;
-
-    #[test]
-    fn applied_batch_releases_its_request_buffers() {
-        let buffer: Arc<[u8]> = vec![b'v'; 100].into();
-        let value = Bytes::from_owner(Arc::clone(&buffer));
-        let put = PutRequest { value, ..PutRequest::default() };
-        let request = Some(log::command::Request::Put(put));
-        let commands = vec![log::Command { header: None, request }];
-        let proposed = log::Batch { state_machine_version: 1, commands };
-        let encoded = EncodedBatch::encode(proposed.clone());
-        assert_eq!(encoded.take().as_ref(), Ok(&proposed));
-        drop(proposed);
-        assert_eq!(Arc::strong_count(&buffer), 1);
-        let again = encoded.take().expect("its own bytes");
-        assert_eq!(again.commands.len(), 1, "a log that is read again is applied again");
-    }
 }

@@ -119,6 +119,21 @@ async fn large_put_waits_for_twice_the_queue_that_it_has_found() {
     assert!(revision <= 200, "{revision}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn queued_revocations_do_not_starve_a_put_that_fits_beside_none_of_them() {
+    let mut cluster = TestCluster::new(1);
+    cluster.nodes[0].config.pipeline.batch_bytes_max = 1;
+    cluster.nodes[0].config.pipeline.uncommitted_bytes_max = 1;
+    cluster.start_all().await;
+    let member = cluster.consensus(cluster.leader().await);
+    let revocations = join_all((0..20).map(|_| async {
+        let request = Some(Request::LeaseRevoke(LeaseRevokeRequest { id: 1 }));
+        member.propose(Command { header: None, request }).await.expect("accepted").revision.0
+    }));
+    let (revision, seen) = futures::future::join(put_as(member, 1, 10), revocations).await;
+    assert!(seen.iter().filter(|it| **it < revision).count() <= 2, "{seen:?}");
+}
+
 /// A leader that resumes its leases relies on this, or it could renew a lease that is about to end.
 #[tokio::test(start_paused = true)]
 async fn own_command_follows_more_queued_revocations_than_a_batch_prefers() {

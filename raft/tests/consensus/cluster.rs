@@ -81,7 +81,11 @@ impl TestCluster {
                 retention: Retention::default(),
                 // Use small segments, because an in-memory file allocates its full length.
                 log_limits: LogLimits { segment_bytes: 256 << 10, ..LogLimits::default() },
-                pipeline: engram_raft::PipelineLimits::DEFAULT,
+                // The tests fill segments and links with values that repeat one letter.
+                pipeline: engram_raft::PipelineLimits {
+                    compressed_bytes_min: usize::MAX,
+                    ..engram_raft::PipelineLimits::DEFAULT
+                },
                 bootstrap_timeout: Duration::from_secs(1),
                 seed: 0,
             },

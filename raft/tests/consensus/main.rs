@@ -26,3 +26,4 @@ mod transfers;
 mod votes;
 mod warnings;
 mod wire;
+mod written_bytes;

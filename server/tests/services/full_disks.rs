@@ -419,7 +419,7 @@ async fn a_full_member_spends_its_reserve_on_no_timed_flush_unless_that_frees_sp
     });
     let deletion = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
     cluster.kv(0).delete_range(deletion).await.expect("deleted");
-    pass_ms(60_000).await;
+    pass_ms(660_000).await;
     assert_eq!(consensus.metrics().flushed_index, flushed);
 
     let compaction = pb::CompactionRequest { revision: 8, physical: true };

@@ -3,7 +3,7 @@
 //! Compat: a file has a checksum if it is 32 bytes longer than a multiple of 512. A database copied
 //! from a data directory has none.
 
-use sha2::{Digest as _, Sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 use crate::error::BboltError;
 use crate::source::ByteSource;
@@ -31,7 +31,7 @@ pub fn check_trailer(source: &impl ByteSource) -> Result<(), BboltError> {
         return Err(BboltError::Checksum(text.to_owned()));
     }
     let end = length - TRAILER_BYTES;
-    let mut hash = Sha256::new();
+    let mut hash = Context::new(&SHA256);
     let mut at = 0;
     let mut part = Vec::new();
     while at < end {
@@ -43,7 +43,7 @@ pub fn check_trailer(source: &impl ByteSource) -> Result<(), BboltError> {
     }
     let mut written = [0; TRAILER_BYTES as usize];
     source.read_at(end, &mut written)?;
-    let found = hash.finalize();
+    let found = hash.finish().as_ref().to_vec();
     if found[..] != written {
         let format_bytes =
             |bytes: &[u8]| bytes.iter().map(u8::to_string).collect::<Vec<_>>().join(" ");

@@ -5,7 +5,7 @@
 
 use std::io::{self, Seek, SeekFrom, Write};
 
-use sha2::{Digest as _, Sha256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 use super::{Contents, write};
 use crate::error::BboltError;
@@ -35,7 +35,7 @@ impl SnapshotLayout {
         output: &mut dyn Write,
         read: impl FnOnce(AddRow<'_, E>) -> Result<Contents, E>,
     ) -> Result<[u8; 32], E> {
-        let mut hash = Sha256::new();
+        let mut hash = Context::new(&SHA256);
         let written =
             self.run_pass(&mut |bytes| output.write_all(bytes).map(|()| hash.update(bytes)), read)?;
         if written != *self {
@@ -43,7 +43,7 @@ impl SnapshotLayout {
                 BboltError::Io(io::Error::other("the state changed while it was read")).into()
             );
         }
-        Ok(hash.finalize().into())
+        Ok(hash.finish().as_ref().try_into().expect("a SHA-256 has 32 bytes"))
     }
 
     fn run_pass<E: From<BboltError>>(

@@ -51,8 +51,11 @@ const LARGE_ONE_IN_BURST: u32 = 6;
 /// How long the crowd waits for its last responses after the load has stopped.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-static PADDING: LazyLock<Bytes> =
-    LazyLock::new(|| random_text(&mut ChaCha8Rng::seed_from_u64(0), LARGE_BYTES.end));
+/// A third of the padding repeats, so that a server stores and sends it compressed.
+static PADDING: LazyLock<Bytes> = LazyLock::new(|| {
+    let text = random_text(&mut ChaCha8Rng::seed_from_u64(0), LARGE_BYTES.end);
+    text.chunks_exact(200).flat_map(|part| [part, &part[..100]].concat()).collect()
+});
 
 /// The requests of some clients, with their results.
 #[derive(Debug, Default)]
