@@ -1,4 +1,4 @@
-//! Sizes a member's caches and buffers to fit the memory limit of its container or service.
+//! Sizes a member's caches and buffers for the memory of its machine, container or service.
 
 use std::path::Path;
 
@@ -13,19 +13,26 @@ const DIVISOR_MAX: u64 = 8;
 /// The factor by which the caches shrink beside an API server, which has its own copy of all
 /// objects.
 const DIVISOR_BESIDE_API_SERVER: usize = 8;
+/// The memory for which the caches of values get their default size once more. They stay small,
+/// because the kernel caches the compressed files.
+const BYTES_PER_CACHE_MULTIPLE: u64 = 16 << 30;
+const CACHE_MULTIPLE_MAX: u64 = 16;
 
-/// The factors by which a member's memory is smaller than the default.
+/// The factors by which a member's memory differs from the default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct MemoryBudget {
     buffer_divisor: usize,
     cache_divisor: usize,
+    cache_multiple: usize,
 }
 
 impl MemoryBudget {
-    /// Returns the budget for the limit of this process's cgroup.
+    /// Returns the budget for the machine's memory, or the lower limit of this process's cgroup.
     pub(super) fn detect(has_api_server: bool) -> Self {
         let cgroups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-        let limit_bytes = find_limit(Path::new("/sys/fs/cgroup"), &cgroups);
+        let machine = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+        let limits = [find_limit(Path::new("/sys/fs/cgroup"), &cgroups), parse_total(&machine)];
+        let limit_bytes = limits.into_iter().flatten().min();
         let budget = Self::new(limit_bytes, has_api_server);
         if budget.buffer_divisor > 1 {
             let divisor = budget.buffer_divisor;
@@ -42,12 +49,15 @@ impl MemoryBudget {
         let divisor = limit_bytes.map_or(1, |limit| FULL_SIZE_FROM_BYTES.div_ceil(limit.max(1)));
         let buffer_divisor = usize::try_from(divisor.min(DIVISOR_MAX)).expect("it is small");
         let cache_divisor = if has_api_server { DIVISOR_BESIDE_API_SERVER } else { buffer_divisor };
-        Self { buffer_divisor, cache_divisor }
+        let multiple = limit_bytes.unwrap_or(0) / BYTES_PER_CACHE_MULTIPLE;
+        let cache_multiple = multiple.clamp(1, CACHE_MULTIPLE_MAX) as usize;
+        Self { buffer_divisor, cache_divisor, cache_multiple }
     }
 
     pub(super) fn rocks_options(self) -> RocksOptions {
         let mut options = RocksOptions::default();
         options.block_cache_bytes /= self.cache_divisor;
+        options.block_cache_bytes *= self.cache_multiple;
         // Each flush makes a file, so the write buffer shrinks less.
         options.write_buffer_bytes /= self.buffer_divisor.div_ceil(2);
         options
@@ -64,6 +74,14 @@ impl MemoryBudget {
         }
         tuning
     }
+}
+
+/// Returns the machine's memory from the content of `/proc/meminfo`. That file omits the kernel's
+/// share, so the size is rounded up to whole GiB.
+fn parse_total(meminfo: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    let kib: u64 = line.strip_suffix("kB")?.trim().parse().ok()?;
+    kib.div_ceil(1 << 20).checked_mul(1 << 30)
 }
 
 /// Returns the lowest memory limit of a process's cgroup and its ancestors, in either version of
@@ -103,9 +121,11 @@ mod tests {
     }
 
     #[test]
-    fn caches_and_buffers_shrink_with_the_memory_limit() {
+    fn caches_and_buffers_follow_the_memory() {
         let cache = |limit| MemoryBudget::new(limit, false).rocks_options().block_cache_bytes >> 20;
-        assert_eq!([None, Some(u64::MAX), Some(512 << 20), Some(0)].map(cache), [64, 64, 16, 8]);
+        assert_eq!([None, Some(2 << 30), Some(512 << 20), Some(0)].map(cache), [64, 64, 16, 8]);
+        let machine = parse_total("MemTotal:       66500000 kB\nMemFree:  1 kB\n");
+        assert_eq!([machine, Some(u64::MAX)].map(cache), [256, 1024]);
         let tuning = MemoryBudget::new(Some(512 << 20), false).tuning(false);
         assert_eq!(tuning.watch_limits.hub_queue_bytes_max, 128 << 20);
     }
