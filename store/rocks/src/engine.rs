@@ -69,6 +69,13 @@ impl Rocks {
         Self::open_as(path, options, Existence::Created)
     }
 
+    /// Waits until RocksDB has no files left to merge. This is for tests and measurements.
+    pub fn wait_for_merges(&self) -> Result<(), StorageError> {
+        let options = rocksdb::WaitForCompactOptions::default();
+        self.database().reads().wait_for_compact(&options).map_err(read_error)?;
+        self.measure()
+    }
+
     pub(crate) fn open_as(
         path: &Path,
         options: &RocksOptions,
