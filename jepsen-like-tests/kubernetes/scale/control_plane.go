@@ -137,11 +137,12 @@ func (c *controlPlane) cpuSeconds() (total float64) {
 	return total
 }
 
-// cpuSeconds returns the CPU time of a process. proc_pid_stat(5) counts it in ticks of 10 ms.
-func cpuSeconds(pid int) (total float64) {
-	_, fields, _ := strings.Cut(string(must(os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)))), ") ")
-	for _, ticks := range strings.Fields(fields)[11:13] {
-		total += must(strconv.ParseFloat(ticks, 64)) / 100
-	}
-	return total
+// cpuSeconds returns the CPU time of a process.
+func cpuSeconds(pid int) float64 {
+	return parseCPUSeconds(must(os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))))
+}
+
+func (c *controlPlane) work() workCounters {
+	request := c.admin.RESTClient().Get().AbsPath("/metrics").SetHeader("Accept", "text/plain")
+	return readWork(string(must(request.DoRaw(ctx))), c.processes[0].Process.Pid)
 }

@@ -17,12 +17,14 @@ import (
 
 // startPods creates the pods of all nodes, and waits until they are ready.
 func (c *controlPlane) startPods() {
+	before := c.work()
 	pods, began, cpu := *nodes**podsPerNode, time.Now(), c.cpuSeconds()
 	c.createDeployments(pods)
 	c.waitForPods(pods)
 	_, bytes := c.count("pods", "")
 	show(fmt.Sprintf("%d pods of %d bytes are ready after", pods, bytes), time.Since(began).Seconds(), "s")
 	show("CPU for each pod", (c.cpuSeconds()-cpu)*1000/float64(pods), "ms")
+	c.work().showSince(before, float64(pods))
 }
 
 // countLostNodes counts how often the control plane marks a ready node as lost.

@@ -34,6 +34,7 @@ use std::sync::Arc;
 use controller_runtime::context::Context;
 use controller_runtime::health::supervise;
 use controller_runtime::key::ObjectKey;
+use controller_runtime::metrics::count_busy_time;
 use framework::cycle::{Cycle, SchedulingFailure};
 use framework::placement::Placement;
 use framework::plugins::dynamic_resources;
@@ -65,10 +66,11 @@ pub async fn run(context: Context, config: SchedulerConfig) {
     let health = supervise::current();
     let thread = tokio::task::spawn_blocking(move || {
         runtime.block_on(health.supervise(async {
+            let work = Scheduler::new(context, config).work();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
-                () = Scheduler::new(context, config).work() => {}
+                () = count_busy_time("scheduler", "pods", work) => {}
             }
         }));
     });

@@ -5,12 +5,14 @@
 //!
 //! Must not know: HTTP, or any kind of object.
 
+mod busy;
 mod exposition;
 mod family;
 mod histogram;
 pub mod sli;
 pub mod work_queue;
 
+pub use busy::count_busy_time;
 pub use exposition::{encode, encode_protobuf};
 pub use family::{Family, GaugeGuard, MetricFamily, Series, gather, register};
 pub use histogram::{Histogram, NativeBuckets, REQUEST_BUCKETS_SECONDS, exponential_buckets};

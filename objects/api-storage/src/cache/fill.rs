@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use api_base::metrics::count_busy_time;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::Instant;
 
@@ -77,7 +78,7 @@ async fn fill_and_follow(shared: &Arc<SharedCache>, restores_seen: u64) {
         }
     };
     shared.fill(snapshot, revision, restores_seen);
-    match follow(shared).await {
+    match count_busy_time("cache", prefix.trim_matches('/'), follow(shared)).await {
         FollowError::Restored => shared.announce_restore(restores_seen),
         error => tracing::warn!(%error, prefix, "reloading the cache from the store"),
     }

@@ -21,6 +21,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use cache::{AnyObject, IndexTerm, ObjectCache, SharedObject, UnreadableObject, readable};
+use instrumentation::count_busy_time;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::WatchParams;
 use kube::{Client, Resource};
@@ -294,6 +295,7 @@ impl Informers {
             let apply = Box::new(move |update: Update<SharedObject>| target.apply(update));
             let (all, status) = (WatchParams::default(), cache.status.clone());
             let watch = follow_with(reader, endpoint, all, shutdown, status, apply);
+            let watch = count_busy_time("informer", plural, watch);
             let health = self.health.watch(format!("{plural}.{group}").trim_end_matches('.'));
             let (watch, closing) = (health.supervise(watch), cache.clone());
             self.tasks.spawn(async move {
