@@ -3,11 +3,14 @@
 //! Invariant: a follower gets every object once, and then every change. After a gap, the follower
 //! gets all objects again as a replacement for the earlier set.
 
+use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use super::limits::FILL_THREADS;
 use super::watcher::{self, Audience};
 use super::{Cache, Object, WatchEvent, WatchQuery};
 
@@ -78,6 +81,27 @@ impl Cache {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
+}
+
+/// Derives a value from each object of a [`FollowEvent::All`], on all cores if the objects are
+/// many. *Shape*: the values have the order of the objects.
+pub fn map_in_parallel<T: Sync, R: Send>(objects: &[T], derive: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let derive_all = |share: &[T]| -> Vec<R> { share.iter().map(&derive).collect() };
+    let mut shares = objects.chunks(objects.len().div_ceil(*FILL_THREADS).max(MANY_OBJECTS));
+    let own = shares.next().unwrap_or_default();
+    thread::scope(|scope| {
+        let start = |share| thread::Builder::new().spawn_scoped(scope, move || derive_all(share));
+        let others: Vec<_> = shares.map(|share| (share, start(share))).collect();
+        let mut values = derive_all(own);
+        for (share, thread) in others {
+            values.extend(match thread {
+                Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+                // The process has reached its limit on threads.
+                Err(_) => derive_all(share),
+            });
+        }
+        values
+    })
 }
 
 /// Passes all objects to a follower. If they are many, other tasks continue on another thread.

@@ -51,7 +51,7 @@ use std::sync::Arc;
 
 pub use contents::ContentsVersion;
 pub use error::CacheError;
-pub use follow::FollowEvent;
+pub use follow::{FollowEvent, map_in_parallel};
 pub use list_json::ListJson;
 pub use mirror::{ByName, Mirror};
 pub use object::EncodedPart;

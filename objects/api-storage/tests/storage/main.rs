@@ -1,6 +1,7 @@
 //! Tests the storage against etcd: the suite that every implementation must pass, and failures that
 //! need real processes and sockets.
 
+mod cores;
 mod etcd;
 
 use std::sync::Arc;

@@ -47,10 +47,18 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// unread frames cost more than half of this window.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
+/// The maximum number of connections for the calls to one endpoint. There is one for each core,
+/// because a single thread serves a connection at each of its ends. *Source*: a member has at most
+/// eight client threads.
+const CONNECTIONS_MAX: usize = 8;
+
 /// The endpoints, one of which is preferred until it fails.
 pub(super) struct Endpoints {
-    all: Vec<(GrpcService, watch::Sender<EndpointState>)>,
+    /// The connections and the state of each endpoint.
+    all: Vec<(Vec<GrpcService>, watch::Sender<EndpointState>)>,
     preferred: AtomicUsize,
+    /// The number of picks so far, by which the connections of an endpoint take turns.
+    picks: AtomicUsize,
     /// Owns the task that probes the endpoints, if there are several.
     _monitor: JoinSet<()>,
 }
@@ -77,11 +85,12 @@ impl PickedEndpoint {
 
 impl Endpoints {
     pub(super) fn single(service: GrpcService) -> Self {
-        Self::with_probes(vec![service], Vec::new())
+        Self::with_probes(vec![vec![service]], Vec::new())
     }
 
     pub(super) fn remote(endpoints: &[String], tls: &EtcdTls) -> Result<Self, StorageError> {
         let (mut services, mut probes) = (Vec::new(), Vec::new());
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         for url in endpoints.iter().map(|url| url.trim()) {
             let (dialer, uri) = StoreDialer::parse(url, tls).map_err(|reason| {
                 rejection(format!("the endpoint {url:?} cannot be used: {reason}"))
@@ -93,7 +102,8 @@ impl Endpoints {
             if endpoints.len() > 1 {
                 probes.push((url.to_owned(), connect(dialer.clone(), uri.clone())));
             }
-            services.push(connect(dialer, uri));
+            let connections = std::iter::repeat_with(|| connect(dialer.clone(), uri.clone()));
+            services.push(connections.take(cores.min(CONNECTIONS_MAX)).collect());
         }
         if services.is_empty() {
             return Err(rejection("no endpoint of the store was given".to_owned()));
@@ -101,9 +111,10 @@ impl Endpoints {
         Ok(Self::with_probes(services, probes))
     }
 
-    /// *Shape*: `probes` is empty, or has the URL and a second connection for each service.
+    /// *Shape*: `services` has at least one connection for each endpoint. `probes` is empty, or has
+    /// the URL and a separate connection for each endpoint.
     pub(super) fn with_probes(
-        services: Vec<GrpcService>,
+        services: Vec<Vec<GrpcService>>,
         probes: Vec<(String, GrpcService)>,
     ) -> Self {
         let serving = |service| (service, watch::Sender::new(EndpointState::Serving));
@@ -115,7 +126,12 @@ impl Endpoints {
             });
             task.spawn(monitor::run(probed.collect()));
         }
-        Endpoints { all, preferred: AtomicUsize::new(0), _monitor: task }
+        Endpoints {
+            all,
+            preferred: AtomicUsize::new(0),
+            picks: AtomicUsize::new(0),
+            _monitor: task,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -131,7 +147,8 @@ impl Endpoints {
         if index != preferred {
             let _ = self.preferred.compare_exchange(preferred, index, relaxed, relaxed);
         }
-        let (service, state) = &self.all[index];
+        let (connections, state) = &self.all[index];
+        let service = &connections[self.picks.fetch_add(1, relaxed) % connections.len()];
         PickedEndpoint { service: service.clone(), state: state.subscribe(), index }
     }
 

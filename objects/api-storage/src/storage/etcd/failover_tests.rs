@@ -59,7 +59,7 @@ fn store(behaviours: &[Behaviour]) -> (Calls, impl Fn() -> Vec<usize> + use<>) {
     let probes = behaviours
         .iter()
         .map(|it| (String::new(), service(it.probe_delay, it.is_learner, Arc::default())));
-    let endpoints = Endpoints::with_probes(services.collect(), probes.collect());
+    let endpoints = Endpoints::with_probes(services.map(|it| vec![it]).collect(), probes.collect());
     let received = move || counts.iter().map(|count| count.load(Ordering::SeqCst)).collect();
     (Calls::new(endpoints, Duration::from_secs(10)), received)
 }

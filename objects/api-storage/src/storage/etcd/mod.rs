@@ -1,7 +1,7 @@
 //! The storage over etcd's gRPC API: any etcd v3, remote or in this process.
 //!
 //! The steps of a call: prefix the key → pick an endpoint → send with a deadline → map the response
-//! or the error. A remote endpoint is a lazily connected channel; a store in this process is one
+//! or the error. A remote endpoint has lazily connected channels; a store in this process is one
 //! boxed gRPC service, so both take the same path.
 //!
 //! Invariants: a read is retried on the next endpoint until its deadline; a write is retried only

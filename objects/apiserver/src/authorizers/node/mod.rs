@@ -19,7 +19,7 @@ use api_base::access::authz::{Authorizer, KnownRules, Verdict};
 use api_base::access::rule::PolicyRule;
 use api_base::access::user::{User, node_of};
 use api_base::status::Status;
-use api_storage::cache::{FollowEvent, Object, find_member};
+use api_storage::cache::{FollowEvent, Object, find_member, map_in_parallel};
 use async_trait::async_trait;
 use parking_lot::RwLock;
 use registry::Registry;
@@ -92,15 +92,14 @@ impl NodeAuthorizer {
         };
         match followed {
             FollowEvent::All(objects) => {
-                let edges = objects.iter().filter_map(|object| {
+                let edges = map_in_parallel(&objects, |object| {
                     let parts = copy_referring_parts(object)?;
                     let edges = edges_of(resource, object, &parts);
                     Some((key(object), self.hasher.hash_one(&parts), edges))
                 });
-                let edges: Vec<_> = edges.collect();
                 let mut relations = self.relations.write();
                 relations.clear(resource);
-                for (reason, fingerprint, edges) in edges {
+                for (reason, fingerprint, edges) in edges.into_iter().flatten() {
                     relations.put(reason, fingerprint, edges);
                 }
             }
