@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use apiserver::rest::InProcessService;
 use components::controllers::connection::ApiServerConnection;
 use controller_runtime::leader::ElectionPeers;
 use controllers::Options;
@@ -56,10 +57,11 @@ pub(crate) fn identify(server: &ServerRecord) -> String {
 /// Campaigns, and runs the controllers while this server leads, until `shutdown`.
 pub(crate) async fn run(
     connection: ApiServerConnection,
+    service: InProcessService,
     mut options: Options,
     shutdown: CancellationToken,
 ) -> Result<()> {
-    let (client, anonymous, _) = connection.connect_directly().await?;
+    let (client, anonymous) = connection.connect_in_process(service).await?;
     options.accounts_by = Some(anonymous);
     let (mut factor, mut lost_at) = (1, None);
     while !shutdown.is_cancelled() {

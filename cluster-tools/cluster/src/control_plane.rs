@@ -60,11 +60,12 @@ pub(crate) async fn run(
     let Some(server) = context.shutdown.run_until_cancelled(starting).await.transpose()? else {
         return Ok(());
     };
-    let (client, ..) = manager.connection.connect_directly().await?;
+    let service = server.in_process_service();
+    let (client, _) = manager.connection.connect_in_process(service.clone()).await?;
     let stop = CancellationToken::new();
     let campaign = context.watchdog.clone().spawn(stop.clone(), move |health, stop| {
         let options = controllers::Options { health, ..manager.options.clone() };
-        super::campaign::run(manager.connection.clone(), options, stop)
+        super::campaign::run(manager.connection.clone(), service.clone(), options, stop)
     });
     start_admitting_nodes(&context, node.as_ref().and_then(HostFlags::own_node));
     let routing = node.is_none().then(|| start_routing(&context, &client)).flatten();

@@ -12,10 +12,10 @@ use anyhow::{Context as _, Result};
 use api_storage::storage::Storage;
 use apiserver::rest::Health;
 use apiserver::serve::{self, Server};
+use components::controllers::connection::ApiServerConnection;
 use components::controllers::health::ControllersCheck;
 use components::controllers::threads::NestedRuntime;
 use components::controllers::watchdog::Watchdog;
-use controller_runtime::connect;
 use controller_runtime::leader::Election;
 use controllers::access::service_accounts::wait_for_default_account;
 use controllers::network::ip_range::IpRange;
@@ -133,7 +133,9 @@ async fn start(
     let cert_dir = apiserver.cert_dir.clone();
     let server = serve::serve(apiserver, storage).await?;
     let kubeconfig = server.controllers().context("the controllers have no certificate")?.text();
-    let client = connect::connect(&kubeconfig, None).await?;
+    let connection = ApiServerConnection::from_kubeconfig(kubeconfig);
+    let service = server.in_process_service();
+    let (client, _) = connection.connect_in_process(service.clone()).await?;
     let mut controllers = controllers::Options {
         sim_nodes: options.sim_nodes,
         // A fixed identity lets a restart after a crash proceed without waiting for the old lease
@@ -149,10 +151,11 @@ async fn start(
     let shutdown = CancellationToken::new();
     let running = watchdog.spawn(shutdown.clone(), move |health, stop| {
         let mut options = controllers::Options { health, ..controllers.clone() };
-        let kubeconfig = kubeconfig.clone();
+        let connection = connection.clone();
+        let service = service.clone();
         async move {
-            options.accounts_by = Some(connect::connect_anonymously(&kubeconfig, None).await?);
-            let client = connect::connect(&kubeconfig, None).await?;
+            let (client, anonymous) = connection.connect_in_process(service).await?;
+            options.accounts_by = Some(anonymous);
             controllers::run_campaigning(client, options, stop).await;
             Ok(())
         }

@@ -36,6 +36,7 @@ mod force_once;
 mod foreign_requests;
 mod guards;
 mod health;
+mod in_process;
 mod joining;
 mod kubernetes;
 mod limits_and_quotas;

@@ -3,10 +3,12 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use anyhow::{Result, bail};
+use apiserver::rest::InProcessService;
 use controller_runtime::Client;
-use controller_runtime::connect::{self, AnonymousClient};
+use controller_runtime::connect::{self, AnonymousClient, InProcessServer};
 use controllers::network::ip_range::IpRange;
 use credentials::reload::ExpirySource;
 use hyper::Uri;
@@ -41,10 +43,21 @@ impl ApiServerConnection {
         Ok(Self { path: path.map(PathBuf::from), kubeconfig, master: master.map(str::to_owned) })
     }
 
-    /// Connects like `connect` to an API server in this process, which needs no proxy.
-    pub async fn connect_directly(&self) -> Result<(Client, AnonymousClient, ExpirySource)> {
-        let path = self.path.as_deref();
-        Ok(connect::connect_following(path, &self.kubeconfig, None, |_: &Uri| None).await?)
+    /// Uses the text of a kubeconfig that has no file.
+    pub fn from_kubeconfig(kubeconfig: String) -> Self {
+        Self { path: None, kubeconfig, master: None }
+    }
+
+    /// Returns an authenticated and an anonymous client for the API server in this process.
+    pub async fn connect_in_process(
+        &self,
+        service: InProcessService,
+    ) -> Result<(Client, AnonymousClient)> {
+        let server: InProcessServer = Arc::new(move |chain| {
+            let connection = service.connect(chain);
+            Box::new(move |request| Box::pin(connection.clone().send(request)))
+        });
+        Ok(connect::connect_in_process(self.path.as_deref(), &self.kubeconfig, server).await?)
     }
 
     /// Returns an authenticated and an anonymous client, and the expiries of their certificates.

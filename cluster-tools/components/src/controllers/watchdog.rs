@@ -65,8 +65,8 @@ impl Watchdog {
     }
 
     /// Runs the future that `start` returns on new threads until `shutdown`, and again after each
-    /// stall. The future must create its own clients, because a connection stays on the threads
-    /// that have opened it. The end of a run thus also ends its requests.
+    /// stall. The future must create its own clients, because a client stays on the threads
+    /// that have created it. The end of a run thus also ends its requests.
     pub fn spawn<F>(
         self,
         shutdown: CancellationToken,

@@ -41,7 +41,7 @@ impl WriteProgress {
     }
 
     /// Records that the future that is being polled sends a write.
-    pub(super) fn mark_started() {
+    pub fn mark_started() {
         Self::current().inspect(|progress| progress.0.has_started.store(true, Ordering::Relaxed));
     }
 

@@ -22,6 +22,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::connection_limits::{CountedSocket, OpenRequests};
+use super::in_process::InProcessService;
 use super::limits::{
     CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, IDLE_TIMEOUT, REQUEST_TIMEOUT,
     STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
@@ -68,7 +69,12 @@ pub fn accept_connections(listener: TcpListener, connections_max: usize) -> Conn
 }
 
 /// Serves connections until shutdown, and returns once they have closed.
-pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc<ApiState>) {
+pub(crate) async fn serve(
+    mut incoming: Connections,
+    tls: CurrentTls,
+    in_process: InProcessService,
+    state: Arc<ApiState>,
+) {
     let (shutdown, mut connections) = (state.shutdown.clone(), JoinSet::new());
     let turns = Arc::new([CONNECTIONS_AT_ONCE; 2].map(Semaphore::new));
     loop {
@@ -85,7 +91,7 @@ pub(crate) async fn serve(mut incoming: Connections, tls: CurrentTls, state: Arc
     drop(incoming);
     let ended = async { while connections.join_next().await.is_some() {} };
     // Connections that are still open after the timeout are closed by dropping their tasks.
-    drop(tokio::time::timeout(REQUEST_TIMEOUT, ended).await);
+    let (_, ()) = tokio::join!(tokio::time::timeout(REQUEST_TIMEOUT, ended), in_process.drain());
     drop(connections);
     state.writes.finished().await;
     if let Some(log) = &state.audit {

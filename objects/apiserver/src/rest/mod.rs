@@ -5,7 +5,7 @@
 //! other paths. `request_info`, `query` and `negotiate` parse its head, and `body` its body.
 //! `response` builds the response, formatted by `lists`, `watches` and `shapes`. `proxy` forwards
 //! requests to extension servers, using `forward`. `large` keeps large requests from blocking the
-//! others.
+//! others. `in_process` replaces `connections` for clients in the same process.
 //!
 //! Must not know: how the store works, or the rules of a kind.
 
@@ -24,6 +24,7 @@ mod draining;
 mod filters;
 mod forward;
 mod health;
+mod in_process;
 mod inflight;
 mod known_apis;
 mod large;
@@ -63,6 +64,7 @@ pub(crate) use documents::Documents;
 pub(crate) use draining::Draining;
 pub use health::{Health, HealthCheck, Ping, StartupStep};
 pub(crate) use health::{LogCheck, SHUTDOWN_CHECK};
+pub use in_process::{InProcessConnection, InProcessService};
 pub(crate) use inflight::InflightLimits;
 pub(crate) use known_apis::{DEFINITIONS_CHECK, EXTENSIONS_CHECK};
 pub(crate) use large::LargeRequests;

@@ -49,9 +49,9 @@ pub(crate) struct ClientTrust {
 /// Follows the credentials that are in use on one connection.
 pub(super) struct ConnectionRecheck {
     trust: Arc<ClientTrust>,
-    chain: Vec<CertificateDer<'static>>,
+    chain: Arc<[CertificateDer<'static>]>,
     /// The CAs that last verified the chain, and its expiry in seconds of Unix time.
-    verified: Mutex<Option<(ClientCas, i64)>>,
+    verified: Arc<Mutex<Option<(ClientCas, i64)>>>,
     open: Mutex<Vec<Weak<OnceLock<AcceptedCredential>>>>,
     /// The latest request, which stands for an idle or an upgraded connection.
     latest: Mutex<CredentialSlot>,
@@ -143,17 +143,35 @@ impl ClientTrust {
 }
 
 impl ConnectionRecheck {
-    /// Starts the recheck, which runs until the result is dropped.
-    pub(super) fn start(trust: Arc<ClientTrust>, chain: &[CertificateDer<'static>]) -> Arc<Self> {
-        let recheck = Arc::new(Self {
+    /// Creates a recheck that has no task of its own.
+    pub(super) fn new(trust: Arc<ClientTrust>, chain: Arc<[CertificateDer<'static>]>) -> Self {
+        Self {
             trust,
-            chain: chain.to_vec(),
-            verified: Mutex::default(),
+            chain,
+            verified: Arc::default(),
             open: Mutex::default(),
             latest: Mutex::default(),
             has_ended: AtomicBool::new(false),
             waker: AtomicWaker::new(),
-        });
+        }
+    }
+
+    /// Returns a separate recheck that shares the verification of the certificate.
+    pub(super) fn fork(&self) -> Arc<Self> {
+        let fresh = Self::new(Arc::clone(&self.trust), Arc::clone(&self.chain));
+        Arc::new(Self { verified: Arc::clone(&self.verified), ..fresh })
+    }
+
+    /// Runs the recheck in the caller's task, until a credential is no longer accepted.
+    pub(super) async fn wait_until_rejected(&self) {
+        while self.check_credentials() {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Starts the recheck, which runs until the result is dropped.
+    pub(super) fn start(trust: Arc<ClientTrust>, chain: &[CertificateDer<'static>]) -> Arc<Self> {
+        let recheck = Arc::new(Self::new(trust, chain.into()));
         let weak = Arc::downgrade(&recheck);
         tokio::spawn(async move {
             while weak.upgrade().is_some_and(|recheck| recheck.check_credentials()) {

@@ -86,6 +86,7 @@ pub struct Server {
     health: Health,
     steps: StartupSteps,
     shutdown: ServerShutdown,
+    in_process: rest::InProcessService,
     serving: JoinHandle<()>,
 }
 
@@ -120,9 +121,8 @@ pub fn serve_connections(
     let certificates = identity.expiries(&options, &nodes);
     let issuer =
         Arc::new(Issuer::open(options.tokens.clone(), &token_key_file(&options.cert_dir))?);
-    let registry_config = registry_options(&options, Arc::clone(&issuer));
     let kinds = KINDS.with_more_kinds(resource_metrics::KINDS);
-    let registry = Registry::new(kinds, storage, registry_config)
+    let registry = Registry::new(kinds, storage, registry_options(&options, Arc::clone(&issuer)))
         .map_err(|error| ServeError::Option(error.to_string()))?;
     admission::install(&registry, &options.admission);
     if options.simulated_metrics {
@@ -167,10 +167,12 @@ pub fn serve_connections(
     let controllers =
         background::run_controllers(Arc::clone(&state), steps.clone(), kubelet_user, heartbeat);
     let cas = identity.client_cas.clone();
-    let serving = rest::serve(incoming, Arc::new(move || tls.config(cas.current())), state);
+    let tls = Arc::new(move || tls.config(cas.current()));
+    let in_process = rest::InProcessService::new(&state);
+    let serving = rest::serve(incoming, tls, in_process.clone(), state);
     let beside = join5(controllers, following, store, compacting, identity.keep_renewed(issuance));
     let serving = tokio::spawn(run_beside(join(serving, maintaining), Box::pin(beside)));
-    Ok(Server { address, identity, health, steps, shutdown, serving })
+    Ok(Server { address, identity, health, steps, shutdown, in_process, serving })
 }
 
 /// Listens on an address, and returns that address with the port that was bound.
@@ -233,6 +235,11 @@ impl Server {
     /// certificate.
     pub fn controllers(&self) -> Option<&Kubeconfig> {
         self.identity.folder.controllers.as_ref()
+    }
+
+    /// Returns the service through which clients in this process call the server without a socket.
+    pub fn in_process_service(&self) -> rest::InProcessService {
+        self.in_process.clone()
     }
 
     /// Waits until the server is ready.

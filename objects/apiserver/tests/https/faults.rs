@@ -13,7 +13,7 @@ use super::*;
 type Stored<T> = Result<T, StorageError>;
 
 /// A storage that passes the key of each new object to a hook first.
-struct FaultyStorage<F>(MemoryStorage, F);
+pub(crate) struct FaultyStorage<F>(pub(crate) MemoryStorage, pub(crate) F);
 
 #[async_trait::async_trait]
 impl<F, R> Storage for FaultyStorage<F>

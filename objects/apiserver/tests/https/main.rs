@@ -3,6 +3,7 @@
 mod body_versions;
 mod bursts;
 mod faults;
+mod in_process;
 mod kinds;
 mod known_apis;
 mod lifetime;

@@ -20,8 +20,8 @@ use kube::{Client, Config};
 
 use self::tls::TlsSource;
 
-pub use transport::ResponseBytesMax;
 pub(crate) use transport::is_watch;
+pub use transport::{InProcessServer, RequestSender, ResponseBytesMax};
 pub use user::UserConfig;
 
 /// A client for the API server that sends no credentials.
@@ -67,14 +67,16 @@ pub async fn connect(kubeconfig: &str, server: Option<&str>) -> Result<Client, C
     client(&config, source)
 }
 
-/// Builds a client from a kubeconfig but without its user's credentials, for callers that supply
-/// their own tokens.
-pub async fn connect_anonymously(
+/// Returns clients like [`connect_following`] for a server in this process. They have the
+/// kubeconfig's credentials, and open no socket.
+pub async fn connect_in_process(
+    path: Option<&Path>,
     kubeconfig: &str,
-    server: Option<&str>,
-) -> Result<AnonymousClient, ConnectError> {
-    let (config, source) = load_config(parse_kubeconfig(kubeconfig, None)?, server).await?;
-    anonymous_client(config, source)
+    server: InProcessServer,
+) -> Result<(Client, AnonymousClient), ConnectError> {
+    let (config, source) = load_config(parse_kubeconfig(kubeconfig, path)?, None).await?;
+    let source = TlsSource { file: path.map(Path::to_owned), in_process: Some(server), ..source };
+    Ok((client(&config, source.clone())?, anonymous_client(config, source)?))
 }
 
 /// Returns an authenticated and an anonymous client for a kubeconfig, and the expiries of its

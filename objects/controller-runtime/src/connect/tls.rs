@@ -16,7 +16,7 @@ use rustls::client::ResolvesClientCert;
 use rustls::sign::SingleCertAndKey;
 use serde_json::{Value, json};
 
-use super::{ConnectError, parse_kubeconfig};
+use super::{ConnectError, InProcessServer, parse_kubeconfig};
 
 const CA: &str = "certificate-authority";
 const CERTIFICATE: &str = "client-certificate";
@@ -30,6 +30,8 @@ pub(super) struct TlsSource {
     pub(super) file: Option<PathBuf>,
     /// Whether the user's client certificate is omitted.
     pub(super) is_anonymous: bool,
+    /// The server that gets the client certificate and the requests without a socket.
+    pub(super) in_process: Option<InProcessServer>,
 }
 
 impl TlsSource {

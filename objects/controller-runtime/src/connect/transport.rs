@@ -7,20 +7,23 @@
 //! Must not know: the content of a request, except whether it is a watch.
 
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use credentials::reload::{ExpirySource, FileReader, Reloading};
+use futures::future::BoxFuture;
 use http::{Request, Response, Uri};
-use http_body_util::combinators::BoxBody;
+use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Either, Limited};
 use hyper::body::Bytes;
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client as HttpClient;
-use hyper_util::client::legacy::connect::{Connect, HttpConnector};
+use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use kube::client::{Body, ConfigExt as _};
 use kube::{Client, Config};
-use rustls::pki_types::ServerName;
+use rustls::ClientConfig;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tower::retry::RetryLayer;
 use tower::{BoxError, ServiceBuilder, service_fn};
 
@@ -51,11 +54,57 @@ const _: () = assert!(IDLE_MAX.as_secs() < CALL_MAX.as_secs());
 #[derive(Debug, Clone, Copy)]
 pub struct ResponseBytesMax(pub usize);
 
-/// Builds a connection pool with the certificates that are currently in the files.
+/// A function that sends a request to the API server. Dropping its future or the body of its
+/// response cancels the request.
+pub type RequestSender = Box<dyn Fn(Request<Bytes>) -> PendingResponse + Send + Sync>;
+
+/// A function that connects to an API server in this process, with a client's certificate chain.
+pub type InProcessServer = Arc<dyn Fn(&[CertificateDer<'static>]) -> RequestSender + Send + Sync>;
+
+type PendingResponse = BoxFuture<'static, io::Result<Response<StreamedBody>>>;
+type StreamedBody = UnsyncBoxBody<Bytes, io::Error>;
+
+/// The way by which requests reach the server.
+enum ServerRoute {
+    Network(HttpClient<HttpsConnector<Connector>, Body>),
+    InProcess(RequestSender),
+}
+
+impl ServerRoute {
+    /// Builds a route with the certificates that are currently in the files.
+    fn build(
+        config: &Config,
+        source: &TlsSource,
+        reader: &mut FileReader,
+    ) -> Result<Self, ConnectError> {
+        let tls = source.read(config, reader)?;
+        let Some(connect) = &source.in_process else {
+            return build_pool(config, tls).map(Self::Network);
+        };
+        // Reading the files has checked that the key belongs to the certificate.
+        let identity = tls.client_auth_cert_resolver.resolve(&[], &[]);
+        let chain = identity.as_ref().map(|it| it.cert.as_slice());
+        Ok(Self::InProcess(connect(chain.unwrap_or_default())))
+    }
+
+    async fn send(&self, request: Request<Body>) -> Result<Response<StreamedBody>, BoxError> {
+        match self {
+            Self::Network(pool) => {
+                let response = pool.request(request).await.map_err(SendError)?;
+                Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
+            }
+            Self::InProcess(send) => {
+                let (head, body) = request.into_parts();
+                let body = body.collect_bytes().await?;
+                Ok(send(Request::from_parts(head, body)).await?)
+            }
+        }
+    }
+}
+
 fn build_pool(
     config: &Config,
-    source: &TlsSource,
-    reader: &mut FileReader,
+    tls: ClientConfig,
 ) -> Result<HttpClient<HttpsConnector<Connector>, Body>, ConnectError> {
     let mut tcp = HttpConnector::new();
     tcp.set_nodelay(true);
@@ -65,7 +114,6 @@ fn build_pool(
     tcp.set_keepalive_interval(Some(KEEPALIVE_INTERVAL));
     #[cfg(target_os = "linux")]
     tcp.set_tcp_user_timeout(Some(PEER_SILENT_MAX));
-    let tls = source.read(config, reader)?;
     let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     if let Some(name) = config.tls_server_name.clone() {
         let name = ServerName::try_from(name);
@@ -86,11 +134,11 @@ pub(super) fn client(
     config: &Config,
     source: TlsSource,
 ) -> Result<(Client, ExpirySource), ConnectError> {
-    // Build a new pool when the certificates change, because a busy connection would otherwise
+    // Build a new route when the certificates change, because a busy connection would otherwise
     // outlive the old certificates.
     let settings = config.clone();
-    let pools = Reloading::new(move |reader| build_pool(&settings, &source, reader))?;
-    let expiries = pools.expiry_source();
+    let routes = Reloading::new(move |reader| ServerRoute::build(&settings, &source, reader))?;
+    let expiries = routes.expiry_source();
     let retries = config.default_retry.then(|| RetryLayer::new(RetryAfter::default()));
 
     let service = ServiceBuilder::new()
@@ -98,35 +146,30 @@ pub(super) fn client(
         .option_layer(retries)
         .option_layer(config.auth_layer().map_err(Box::new)?)
         .layer(config.extra_headers_layer().map_err(Box::new)?)
-        .service(service_fn(move |request| {
-            send_request(HttpClient::clone(&pools.current()), request)
-        }));
+        .service(service_fn(move |request| send_request(routes.current(), request)));
     Ok((Client::new(service, config.default_namespace.clone()), expiries))
 }
 
 /// A response whose body is streamed for a watch and fully buffered otherwise.
-type TransportResponse = Response<Either<BoxBody<Bytes, hyper::Error>, Body>>;
+type TransportResponse = Response<Either<StreamedBody, Body>>;
 
 /// Sends a request and returns the response. The body is streamed for a watch and fully buffered
 /// otherwise.
-async fn send_request<C>(
-    http: HttpClient<C, Body>,
+async fn send_request(
+    route: Arc<ServerRoute>,
     request: Request<Body>,
-) -> Result<TransportResponse, BoxError>
-where
-    C: Connect + Clone + Send + Sync + 'static,
-{
+) -> Result<TransportResponse, BoxError> {
     let is_watch = is_watch(request.uri());
     let bytes_max = request.extensions().get::<ResponseBytesMax>().map_or(usize::MAX, |it| it.0);
     let (method, uri, began) = (request.method().clone(), request.uri().clone(), Instant::now());
     let exchange = async {
-        let response = http.request(request).await.map_err(SendError)?;
+        let response = route.send(request).await?;
         if is_watch && response.status().is_success() {
             let (head, body) = response.into_parts();
             let mut filter = FieldOwnersFilter::default();
             let body = body
                 .map_frame(move |it| it.map_data(|data| Bytes::from(filter.filter_chunk(&data))));
-            return Ok(Response::from_parts(head, Either::Left(body.boxed())));
+            return Ok(Response::from_parts(head, Either::Left(body.boxed_unsync())));
         }
         let (head, body) = response.into_parts();
         let body = Limited::new(body, bytes_max).collect().await?.to_bytes();
