@@ -69,9 +69,14 @@ impl Flusher {
         self.durable().await
     }
 
-    /// See [`Engine::set_saving_space`].
-    pub(crate) fn set_saving_space(&self, saves_space: bool) {
-        self.engine.read().set_saving_space(saves_space);
+    /// Calls [`Engine::set_saving_space`], and measures the files while they may shrink.
+    pub(crate) async fn set_saving_space(&self, saves_space: bool) {
+        let engine = Arc::clone(&self.engine.read());
+        engine.set_saving_space(saves_space);
+        if saves_space {
+            // An error means that the runtime is shutting down.
+            drop(self.blocking.run(move || engine.measure_files()).await);
+        }
     }
 
     async fn durable(&self) -> io::Result<SnapshotMeta> {

@@ -194,7 +194,7 @@ pub(crate) async fn run(core: Arc<Core>) {
         // A flush releases a part of the reserve, which the program that fills the disk then takes.
         let may_wait = core.space.is_full() && !has_freed_space(&core, peak_bytes - state_bytes);
         let needs_space = needs_space_of_deleted_rows(&core);
-        core.flusher.set_saving_space(needs_space);
+        core.flusher.set_saving_space(needs_space).await;
         let is_quiet = bytes - flushed_bytes < QUIET_BYTES
             && entries - flushed_entries < retention.keep_entries
             && peak_bytes - state_bytes < FREED_BYTES_MIN
@@ -203,7 +203,10 @@ pub(crate) async fn run(core: Arc<Core>) {
         let due = bytes - flushed_bytes >= retention.flush_bytes
             || core.flushed_and_purged().map_or(0, |(flushed, _)| flushed) < reuse_cut
             || flushed_at.elapsed() >= interval && !may_wait;
-        if !due || entries == flushed_entries {
+        // A compaction goes on removing rows after its entry is flushed.
+        let has_changed =
+            entries > flushed_entries || has_freed_space(&core, peak_bytes - state_bytes);
+        if !due || !has_changed {
             continue;
         }
         (flushed_bytes, flushed_entries, flushed_at) = (bytes, entries, Instant::now());

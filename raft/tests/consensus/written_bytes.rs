@@ -6,7 +6,9 @@ use std::time::Duration;
 use engram_raft::types::{Payload, entry_from_message};
 use engram_raft::{DiskBudget, PipelineLimits};
 use prost::Message as _;
+use proto::etcdserverpb::CompactionRequest;
 use raft_proto::log;
+use store::engine::{Engine as _, Space};
 use store::limits::COMPRESSION_VERSION;
 
 use crate::cluster::{TestCluster, eventually, sleep_virtual};
@@ -111,4 +113,22 @@ async fn engine_saves_space_while_no_second_copy_of_the_state_fits_on_the_disk()
         let has_changed = || cluster.nodes[0].engines.current().saves_space() == expected;
         eventually("the other mode", || has_changed().then_some(())).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_member_flushes_the_rest_of_a_compaction_that_a_flush_has_overtaken() {
+    let cluster = TestCluster::started(1).await;
+    for _ in 0..2000 {
+        cluster.put(0, "key", &"v".repeat(10_000)).await.expect("accepted");
+    }
+    sleep_virtual(Duration::from_secs(700)).await;
+    let compaction = CompactionRequest { revision: 2000, physical: false };
+    let request = Some(log::command::Request::Compaction(compaction));
+    cluster.consensus(0).propose(log::Command { header: None, request }).await.expect("accepted");
+    let (member, engine) = (cluster.consensus(0), cluster.nodes[0].engines.current());
+    let read_end = || engine.persisted(Space::Meta, b"compaction").expect("reads");
+    let before = (member.metrics().flushed_index, read_end());
+    eventually("a flush", || (member.metrics().flushed_index > before.0).then_some(())).await;
+    assert_eq!(read_end(), before.1, "the flush has overtaken the compaction");
+    eventually("another flush", || (read_end() != before.1).then_some(())).await;
 }

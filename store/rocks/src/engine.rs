@@ -72,8 +72,7 @@ impl Rocks {
     /// Waits until RocksDB has no files left to merge. This is for tests and measurements.
     pub fn wait_for_merges(&self) -> Result<(), StorageError> {
         let options = rocksdb::WaitForCompactOptions::default();
-        self.database().reads().wait_for_compact(&options).map_err(read_error)?;
-        self.measure()
+        self.database().reads().wait_for_compact(&options).map_err(read_error)
     }
 
     pub(crate) fn open_as(
@@ -127,7 +126,7 @@ impl Rocks {
         self.reserve.iter().for_each(|reserve| reserve.make_available(bytes()));
     }
 
-    /// Gives RocksDB the levels for `saves_space`. The caller has drawn on the reserve.
+    /// Gives RocksDB the levels for `saves_space`. The caller has a pin, or drew on the reserve.
     fn update_levels(&self) {
         let mut current = self.levels_save_space.lock().expect("the lock is not poisoned");
         let wanted = self.saves_space.load(Ordering::Relaxed) && Arc::strong_count(&self.pins) == 1;
@@ -136,6 +135,13 @@ impl Rocks {
             // RocksDB also saves its options in a file. That can fail without harm to the data.
             *current = changed.is_ok().then_some(wanted);
         }
+    }
+
+    /// Suspends the prompt merges, until the first flush after the result is dropped.
+    fn pin_files(&self) -> Arc<()> {
+        let pin = Arc::clone(&self.pins);
+        self.update_levels();
+        pin
     }
 
     fn measure(&self) -> Result<(), StorageError> {
@@ -229,11 +235,7 @@ impl Engine for Rocks {
 
     fn snapshot(&self) -> Box<dyn EngineSnapshot + '_> {
         let database = self.database();
-        Box::new(RocksSnapshot {
-            database,
-            pins: &self.pins,
-            snapshot: database.reads().snapshot(),
-        })
+        Box::new(RocksSnapshot { database, engine: self, snapshot: database.reads().snapshot() })
     }
 
     fn flush(&self) -> Result<(), StorageError> {
@@ -264,8 +266,7 @@ impl Engine for Rocks {
         self.draw_on_reserve();
         // RocksDB reports a missing table as an ordinary error, and not as damage.
         self.database().verify_files()?;
-        let pin = Arc::clone(&self.pins);
-        self.update_levels();
+        let pin = self.pin_files();
         let created = RocksCheckpoint::create(
             self.database(),
             dir,
@@ -288,6 +289,12 @@ impl Engine for Rocks {
         self.saves_space.store(saves_space, Ordering::Relaxed);
     }
 
+    fn measure_files(&self) {
+        if let Ok(bytes) = self.database().file_bytes() {
+            self.sizes.total_bytes.store(bytes, Ordering::Relaxed);
+        }
+    }
+
     fn row_cache_bytes(&self) -> usize {
         self.options.block_cache_bytes / 8 * 5
     }
@@ -300,7 +307,7 @@ impl Engine for Rocks {
 
 struct RocksSnapshot<'a> {
     database: &'a Database,
-    pins: &'a Arc<()>,
+    engine: &'a Rocks,
     snapshot: Snapshot<'a>,
 }
 
@@ -311,7 +318,7 @@ impl EngineSnapshot for RocksSnapshot<'_> {
     }
 
     fn scan(&self, space: Space, to: &[u8], visit: Visitor<'_>) -> Result<(), StorageError> {
-        let _pin = Arc::clone(self.pins);
+        let _pin = (space == Space::KeyValues).then(|| self.engine.pin_files());
         let mut options = ReadOptions::default();
         options.set_iterate_upper_bound(to);
         // A full scan would push the blocks of other reads out of the cache.

@@ -173,6 +173,9 @@ pub trait Engine: Send + Sync {
     /// may be a few MiB out of date.
     fn file_bytes(&self) -> u64;
 
+    /// Lets [`Engine::file_bytes`] show the space that was freed in the background. It may block.
+    fn measure_files(&self) {}
+
     /// Returns how much memory the store may use for copies of the rows that it has read.
     fn row_cache_bytes(&self) -> usize {
         1 << 20

@@ -27,8 +27,8 @@ use super::recheck::ConnectionRecheck;
 use super::request_info::Peer;
 use super::state::ApiState;
 
-/// The number of frames that may wait for the client. They hold one turn of a watch, or about as
-/// much as the buffers of a socket.
+/// The number of frames that may wait for the client. They hold one turn of a watch. A frame can be
+/// as large as an object.
 const UNREAD_FRAMES_MAX: usize = 64;
 /// The number of bytes after which a reader yields. Otherwise an informer could parse megabytes
 /// while the renewal of a Lease waits for its thread.

@@ -61,6 +61,7 @@ impl History {
     fn flush(&mut self) {
         self.engine.flush().expect("flushes");
         self.engine.wait_for_merges().expect("merges");
+        self.engine.measure_files();
         let paths = self.directory.path().read_dir().expect("lists").flatten().map(|it| it.path());
         let tables = paths.filter(|path| path.extension().is_some_and(|it| it == "sst"));
         self.tables.extend(tables.filter_map(|it| Some((it.clone(), it.metadata().ok()?.len()))));

@@ -137,6 +137,8 @@ impl StoreDialer {
 async fn tcp(uri: Uri) -> io::Result<TcpStream> {
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);
+    // Idle connections get no pings. After a reboot of the store, each would fail one write.
+    connector.set_keepalive(Some(Duration::from_secs(15)));
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     Ok(connector.oneshot(uri).await.map_err(io::Error::other)?.into_inner())
 }
