@@ -199,6 +199,7 @@ impl Database {
         let options = [
             ("max_bytes_for_level_base", &*levels.first_bytes.to_string()),
             ("max_bytes_for_level_multiplier", &*levels.growth.to_string()),
+            ("target_file_size_base", &*levels.table_bytes.to_string()),
         ];
         self.db.set_options_cf(self.family(Space::KeyValues), &options).map_err(engine_error)
     }

@@ -18,7 +18,7 @@ use store::{DiskReserve, StorageError};
 use crate::checkpoint::{Checksums, RocksCheckpoint};
 use crate::database::{Database, read_error};
 use crate::files;
-use crate::options::{Existence, RocksOptions};
+use crate::options::{Existence, Levels, RocksOptions};
 use crate::read_ahead;
 
 /// The amount of written data after which the cached sizes are refreshed. *Units*: bytes.
@@ -43,8 +43,8 @@ pub struct Rocks {
     flushes_started: AtomicU64,
     flushes_finished: AtomicU64,
     saves_space: AtomicBool,
-    /// The value of `saves_space` for which RocksDB has its levels, unless that is unknown.
-    levels_save_space: Mutex<Option<bool>>,
+    /// The levels that RocksDB has, unless they are unknown.
+    levels: Mutex<Option<Levels>>,
     /// Each checkpoint and each scan of a snapshot holds a clone. They keep replaced files on disk,
     /// so a merge would take space instead of freeing it.
     pins: Arc<()>,
@@ -88,7 +88,7 @@ impl Rocks {
             flushes_started: AtomicU64::new(0),
             flushes_finished: AtomicU64::new(0),
             saves_space: AtomicBool::new(false),
-            levels_save_space: Mutex::new(Some(false)),
+            levels: Mutex::new(Some(options.history_levels(false, 0))),
             pins: Arc::default(),
             retired: AtomicBool::new(false),
             reserve: None,
@@ -126,12 +126,14 @@ impl Rocks {
         self.reserve.iter().for_each(|reserve| reserve.make_available(bytes()));
     }
 
-    /// Gives RocksDB the levels for `saves_space`. The caller has a pin, or drew on the reserve.
+    /// Gives RocksDB the levels that it needs now. The caller has a pin, or drew on the reserve.
     fn update_levels(&self) {
-        let mut current = self.levels_save_space.lock().expect("the lock is not poisoned");
-        let wanted = self.saves_space.load(Ordering::Relaxed) && Arc::strong_count(&self.pins) == 1;
+        let mut current = self.levels.lock().expect("the lock is not poisoned");
+        let saves_space =
+            self.saves_space.load(Ordering::Relaxed) && Arc::strong_count(&self.pins) == 1;
+        let wanted = self.options.history_levels(saves_space, self.file_bytes());
         if *current != Some(wanted) {
-            let changed = self.database().set_history_levels(&self.options.history_levels(wanted));
+            let changed = self.database().set_history_levels(&wanted);
             // RocksDB also saves its options in a file. That can fail without harm to the data.
             *current = changed.is_ok().then_some(wanted);
         }
@@ -140,7 +142,10 @@ impl Rocks {
     /// Suspends the prompt merges, until the first flush after the result is dropped.
     fn pin_files(&self) -> Arc<()> {
         let pin = Arc::clone(&self.pins);
-        self.update_levels();
+        // A read-only database never saves space, and must not write its options.
+        if self.saves_space.load(Ordering::Relaxed) {
+            self.update_levels();
+        }
         pin
     }
 
@@ -281,6 +286,7 @@ impl Engine for Rocks {
     fn reclaim(&self) -> Result<(), StorageError> {
         self.draw_on_reserve();
         self.database().flush()?;
+        self.update_levels();
         self.database().compact_all()?;
         self.measure()
     }

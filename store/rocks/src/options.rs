@@ -40,21 +40,26 @@ impl RocksOptions {
 
     /// Returns the levels of the history. Deletions wait in the upper levels, where RocksDB weighs
     /// them by the average size of a value (docs/adr/0041-fewer-bytes-for-an-update.md).
-    pub(crate) fn history_levels(&self, saves_space: bool) -> Levels {
+    pub(crate) fn history_levels(&self, saves_space: bool, file_bytes: u64) -> Levels {
+        // Small tables let a merge skip more rows, but a large state must keep its tables open.
+        let largest = self.table_bytes(Space::KeyValues);
+        let table_bytes = (file_bytes / 512).next_power_of_two().clamp(largest / 4, largest);
         if saves_space {
             // The one upper level only splits the deletions, because no file fits into it.
-            Levels { first_bytes: 512, growth: 1e12 }
+            Levels { first_bytes: 512, growth: 1e12, table_bytes }
         } else {
-            Levels { first_bytes: self.table_bytes(Space::KeyValues), growth: 4.0 }
+            Levels { first_bytes: largest, growth: 4.0, table_bytes }
         }
     }
 }
 
-/// The sizes above which RocksDB merges a level into the next.
+/// The sizes above which RocksDB merges a level into the next, and begins a new table.
+#[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Levels {
     pub(crate) first_bytes: u64,
     /// The factor by which each level is larger than the one before it.
     pub(crate) growth: f64,
+    pub(crate) table_bytes: u64,
 }
 
 impl Default for RocksOptions {
@@ -153,8 +158,11 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
             if space == Space::Meta {
                 // Summaries are cheap to rewrite, and each start and MVCC compaction scans them.
                 family.add_compact_on_deletion_collector_factory(8192, 4096, 0.5);
+                family.set_target_file_size_base(options.table_bytes(space));
             } else {
-                family.set_max_bytes_for_level_multiplier(options.history_levels(false).growth);
+                let levels = options.history_levels(false, 0);
+                family.set_target_file_size_base(levels.table_bytes);
+                family.set_max_bytes_for_level_multiplier(levels.growth);
                 // A merge that a timer starts would not draw on the disk reserve.
                 family.set_ttl(0);
                 // While space is saved, RocksDB takes the whole state for pending work. The number
@@ -167,7 +175,6 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
             // the deletions of one flush are split up before they are merged with the files that
             // hold their rows.
             let file_bytes = options.table_bytes(space);
-            family.set_target_file_size_base(file_bytes);
             family.set_max_bytes_for_level_base(file_bytes);
             // The limit exceeds the size of a flush, so that a flushed file can move down the
             // levels without being rewritten.
