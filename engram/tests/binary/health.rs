@@ -88,9 +88,9 @@ async fn large_store_starts_without_reading_values_and_finds_damage_in_the_backg
     // Some of the files may be obsolete.
     for file in std::fs::read_dir(data_dir.join("member/state/1")).expect("the state").flatten() {
         let is_table = file.path().extension().is_some_and(|extension| extension == "sst");
-        if is_table && file.metadata().expect("a file").len() > 5_000_000 {
+        if is_table && file.metadata().expect("a file").len() > 2_000_000 {
             let table = std::fs::File::options().write(true).open(file.path()).expect("open");
-            table.write_all_at(b"damaged by the disk", 4_500_000).expect("written");
+            table.write_all_at(b"damaged by the disk", 1_500_000).expect("written");
         }
     }
 

@@ -329,7 +329,8 @@ async fn updates_count_against_the_reserve_before_they_are_flushed() {
         Ok::<_, Status>(response.into_inner().header.expect("a header").revision)
     };
     let mut revision = update(0).await.expect("there is space");
-    pass_ms(60_000).await;
+    // A quiet member flushes after ten minutes.
+    pass_ms(660_000).await;
     // The share is 3 MiB on the disk. An update needs space for its log entry too.
     let space = VolumeSpace { size_bytes: 1 << 30, available_bytes: 0, held_bytes: 43 << 20 };
     cluster.members[0].monitor_volume("data", move || Ok(space));
