@@ -249,13 +249,17 @@ impl StandbyPhase<'_> {
         let newest = source.world.ledger.lock().newest();
         let has_all =
             |it: usize| cluster.process(it).is_some_and(|it| it.reader().revision().0 >= newest);
+        // A removed member may still run, and gets no more entries.
+        let members_have_all = || {
+            let Some(listed) = cluster.committed_members() else { return false };
+            let is_listed = |slot: &usize| listed.iter().any(|it| it.id == cluster.id(*slot));
+            cluster.running().into_iter().filter(is_listed).all(has_all)
+        };
         loop {
             let state = state(cluster);
             if !state.alarm.is_empty() {
                 drop(request(cluster, Action::Resume, dice).await);
-            } else if state.phase() == Phase::Following
-                && cluster.running().into_iter().all(has_all)
-            {
+            } else if state.phase() == Phase::Following && members_have_all() {
                 return;
             }
             if Instant::now() > deadline {
