@@ -84,7 +84,7 @@ impl RocksCheckpoint {
             return Ok(opened);
         }
         manifest::check(&self.directory)?;
-        let database = database_options(&self.options, Existence::Required);
+        let database = database_options(&self.options.for_checkpoint(), Existence::Required);
         let families = families(&self.options, &block_cache(1 << 20));
         let open =
             || DB::open_cf_descriptors_read_only(&database, &self.directory, families, false);

@@ -112,7 +112,9 @@ impl Database {
     }
 
     pub(crate) fn write(&self, batch: &WriteBatch) -> Result<(), StorageError> {
-        let mut writes = rocksdb::WriteBatch::default();
+        // RocksDB adds a tag, the family and two lengths to each operation.
+        let capacity = batch.bytes() + 16 * (batch.operations().len() + 1);
+        let mut writes = rocksdb::WriteBatch::with_capacity_bytes(capacity);
         for operation in batch.operations() {
             match operation {
                 Operation::Put { space, key, value } => {

@@ -38,6 +38,7 @@ pub struct Rocks {
     /// The open database. It is `None` only while the engine is being dropped.
     database: Option<Database>,
     options: RocksOptions,
+    is_read_only: bool,
     checksums: Arc<Mutex<Checksums>>,
     sizes: KnownSizes,
     flushes_started: AtomicU64,
@@ -83,6 +84,7 @@ impl Rocks {
         let rocks = Self {
             database: Some(Database::open(path, options, existence)?),
             options: *options,
+            is_read_only: existence == Existence::ReadOnly,
             checksums: Arc::default(),
             sizes: KnownSizes::default(),
             flushes_started: AtomicU64::new(0),
@@ -97,14 +99,12 @@ impl Rocks {
         Ok(rocks)
     }
 
-    /// Opens a checkpoint for reading. It runs beside the member's database, so it gets a small
-    /// cache and few open files.
+    /// Opens a checkpoint for reading.
     pub(crate) fn open_checkpoint(
         path: &Path,
         options: &RocksOptions,
     ) -> Result<Arc<dyn Engine>, StorageError> {
-        let options = RocksOptions { block_cache_bytes: 4 << 20, open_files_max: 64, ..*options };
-        Ok(Arc::new(Self::open_as(path, &options, Existence::ReadOnly)?))
+        Ok(Arc::new(Self::open_as(path, &options.for_checkpoint(), Existence::ReadOnly)?))
     }
 
     /// Marks the engine's directory for removal once the last reader has dropped the engine.
@@ -142,8 +142,7 @@ impl Rocks {
     /// Suspends the prompt merges, until the first flush after the result is dropped.
     fn pin_files(&self) -> Arc<()> {
         let pin = Arc::clone(&self.pins);
-        // A read-only database never saves space, and must not write its options.
-        if self.saves_space.load(Ordering::Relaxed) {
+        if !self.is_read_only {
             self.update_levels();
         }
         pin

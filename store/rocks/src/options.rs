@@ -27,6 +27,11 @@ pub struct RocksOptions {
 }
 
 impl RocksOptions {
+    /// Returns the smaller limits of a checkpoint, which is open beside the member's database.
+    pub(crate) fn for_checkpoint(&self) -> Self {
+        Self { block_cache_bytes: 4 << 20, open_files_max: 64, ..*self }
+    }
+
     /// Returns the space that a flush and the compaction after it may need, in a database whose
     /// files have this size.
     pub(crate) fn rewrite_bytes(&self, file_bytes: u64) -> u64 {
@@ -41,12 +46,14 @@ impl RocksOptions {
     /// Returns the levels of the history. Deletions wait in the upper levels, where RocksDB weighs
     /// them by the average size of a value (docs/adr/0041-fewer-bytes-for-an-update.md).
     pub(crate) fn history_levels(&self, saves_space: bool, file_bytes: u64) -> Levels {
-        // Small tables let a merge skip more rows, but a large state must keep its tables open.
+        // Small tables let a merge skip more rows, but each needs a file descriptor.
         let largest = self.table_bytes(Space::KeyValues);
         let table_bytes = (file_bytes / 512).next_power_of_two().clamp(largest / 4, largest);
         if saves_space {
             // The one upper level only splits the deletions, because no file fits into it.
-            Levels { first_bytes: 512, growth: 1e12, table_bytes }
+            // RocksDB multiplies the size of level 0 by the growth. If that overflows, it rewrites
+            // the whole level in place.
+            Levels { first_bytes: 512, growth: 1e9, table_bytes }
         } else {
             Levels { first_bytes: largest, growth: 4.0, table_bytes }
         }

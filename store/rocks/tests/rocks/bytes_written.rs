@@ -127,3 +127,21 @@ fn engine_that_saves_space_copies_no_files_that_a_checkpoint_keeps() {
     drop(checkpoint);
     history.assert_smaller_than(size / 50 * 49);
 }
+
+#[test]
+fn checkpoint_suspends_prompt_merges_that_are_no_longer_wanted() {
+    let mut history = History::fill();
+    history.engine.set_saving_space(true);
+    history.flush();
+    history.engine.set_saving_space(false);
+    let (written, size): (u64, _) = (history.tables.values().sum(), history.engine.file_bytes());
+    let mut batch = WriteBatch::new();
+    (0..KEYS).step_by(20).for_each(|it| batch.delete(Space::KeyValues, it.to_be_bytes().to_vec()));
+    history.engine.write(batch).expect("writes");
+    let folder = TempDir::new().expect("a temporary directory");
+    let _checkpoint = history.engine.checkpoint(&folder.path().join("copy")).expect("created");
+    history.engine.wait_for_merges().expect("merges");
+    history.flush();
+    let added = history.tables.values().sum::<u64>() - written;
+    assert!(added < size / 4, "{added} bytes beside {size}");
+}
