@@ -200,13 +200,17 @@ pub(crate) async fn run(core: Arc<Core>) {
             && peak_bytes - state_bytes < FREED_BYTES_MIN
             && !needs_space;
         let interval = retention.flush_interval * if is_quiet { QUIET_INTERVALS } else { 1 };
+        let flushed_index = core.flushed_and_purged().map_or(0, |(flushed, _)| flushed);
         let due = bytes - flushed_bytes >= retention.flush_bytes
-            || core.flushed_and_purged().map_or(0, |(flushed, _)| flushed) < reuse_cut
+            || flushed_index < reuse_cut
             || flushed_at.elapsed() >= interval && !may_wait;
-        // A compaction goes on removing rows after its entry is flushed.
-        let has_changed =
-            entries > flushed_entries || has_freed_space(&core, peak_bytes - state_bytes);
-        if !due || !has_changed {
+        // openraft drops a request that arrives during a flush, so only its index is reliable.
+        let is_useful = flushed_index < applied.index
+            // A compaction goes on removing rows after its entry is flushed.
+            || has_freed_space(&core, peak_bytes - state_bytes)
+            // Only a flush resumes the merges that a snapshot or a restart has interrupted.
+            || needs_space;
+        if !due || !is_useful {
             continue;
         }
         (flushed_bytes, flushed_entries, flushed_at) = (bytes, entries, Instant::now());

@@ -8,7 +8,7 @@ use engram_raft::{DiskBudget, PipelineLimits};
 use prost::Message as _;
 use proto::etcdserverpb::CompactionRequest;
 use raft_proto::log;
-use store::engine::{Engine as _, Space};
+use store::engine::{Engine as _, Space, WriteBatch};
 use store::limits::COMPRESSION_VERSION;
 
 use crate::cluster::{TestCluster, eventually, sleep_virtual};
@@ -131,4 +131,19 @@ async fn idle_member_flushes_the_rest_of_a_compaction_that_a_flush_has_overtaken
     eventually("a flush", || (member.metrics().flushed_index > before.0).then_some(())).await;
     assert_eq!(read_end(), before.1, "the flush has overtaken the compaction");
     eventually("another flush", || (read_end() != before.1).then_some(())).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_member_flushes_only_while_it_needs_the_space_of_deleted_rows() {
+    let cluster = TestCluster::started(1).await;
+    sleep_virtual(Duration::from_secs(700)).await;
+    let engine = cluster.nodes[0].engines.current();
+    let mut batch = WriteBatch::new();
+    batch.put(Space::Meta, b"marker".to_vec(), vec![1]);
+    engine.write(batch).expect("writes");
+    for is_disk_low in [false, true] {
+        cluster.consensus(0).set_disk_low(is_disk_low);
+        sleep_virtual(Duration::from_secs(700)).await;
+        assert_eq!(engine.persisted(Space::Meta, b"marker").expect("reads").is_some(), is_disk_low);
+    }
 }
