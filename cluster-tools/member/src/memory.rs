@@ -60,6 +60,7 @@ impl MemoryBudget {
         options.block_cache_bytes *= self.cache_multiple;
         // Each flush makes a file, so the write buffer shrinks less.
         options.write_buffer_bytes /= self.buffer_divisor.div_ceil(2);
+        options.open_files_max = system::file_limit::tables_max() as i32;
         options
     }
 

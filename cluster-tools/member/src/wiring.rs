@@ -247,7 +247,8 @@ impl MemberProcess {
         signals: &mut ShutdownSignals,
         began: Instant,
     ) -> Result<&'static str> {
-        let limit = file_limit::connections_max().saturating_sub(self.connections_reserved);
+        let reserved = self.connections_reserved + file_limit::tables_max() as usize;
+        let limit = file_limit::connections_max().saturating_sub(reserved);
         let clients_tls = ports.tls.clients.clone();
         let listen = |ports, purpose| listen(ports, purpose, clients_tls.as_ref(), limit);
         let metrics = listen(ports.metrics, "metrics")?;

@@ -5,6 +5,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 /// The number of file descriptors reserved for the store, the log and peers, rather than for
 /// clients. *Source*: etcd reserves 150; RocksDB needs more.
 const FILES_RESERVED: u64 = 1024;
+/// The largest number of open tables. A member accepts that many clients fewer.
+const TABLES_MAX: u64 = 1024;
 /// The minimum limit on client connections, however low the file limit is.
 const CONNECTIONS_MIN: u64 = 64;
 
@@ -26,6 +28,11 @@ pub fn connections_max() -> usize {
     let reserved = FILES_RESERVED.min(files / 2);
     let connections = files.saturating_sub(reserved).max(CONNECTIONS_MIN);
     usize::try_from(connections).unwrap_or(usize::MAX)
+}
+
+/// Returns the number of tables that the store may keep open.
+pub fn tables_max() -> u64 {
+    getrlimit(Resource::Nofile).current.map_or(TABLES_MAX, |files| TABLES_MAX.min(files / 8))
 }
 
 /// The maximum number of peer connections. A member needs only a few, and unknown clients on the
