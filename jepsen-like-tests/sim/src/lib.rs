@@ -31,6 +31,7 @@
 mod administrator;
 mod archive_feeds;
 mod archives;
+mod batches;
 mod canary;
 mod churn;
 mod clients;

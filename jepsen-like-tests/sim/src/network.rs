@@ -29,12 +29,12 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use self::wire::Link;
+use crate::batches;
 use crate::canary::Canary;
 use crate::clock;
 use crate::features::Feature;
 use crate::observer::Observer;
 use crate::random::Dice;
-use crate::rare::RareState;
 use crate::trace::fnv;
 use crate::triggers::Trigger;
 use crate::world::SimWorld;
@@ -390,14 +390,7 @@ impl SharedNetwork {
                 *last = vote.term.max(*last);
             }
             self.world.check("network", noted.map(drop));
-            for entry in &request.entries {
-                if matches!(entry.payload, Some(Payload::CompressedBatch(_))) {
-                    self.world.reach(match entry.term == vote.term {
-                        true => RareState::CompressedBatchSent,
-                        false => RareState::CompressedBatchInherited,
-                    });
-                }
-            }
+            batches::record_states(&self.world, vote, request);
         }
         if self.world.is_planted(Canary::AlteredEntry)
             && to == 2
@@ -449,9 +442,7 @@ fn count_fault(links: &mut Vec<(usize, usize)>, link: (usize, usize), begins: bo
 
 /// Changes the value of the entry's first command if that is a put, and returns whether it did.
 fn alter(entry: &mut raft_proto::log::Entry) -> bool {
-    if let Some(received) = raft::types::entry_from_message(entry.clone())
-        && let raft::types::Payload::Normal(batch) = received.payload
-        && let Ok(mut decoded) = batch.take()
+    if let Some(mut decoded) = batches::decode(entry)
         && let Some(raft_proto::log::command::Request::Put(put)) =
             decoded.commands.first_mut().and_then(|command| command.request.as_mut())
     {

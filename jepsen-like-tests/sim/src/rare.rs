@@ -20,6 +20,12 @@ pub enum RareState {
     CrashBetweenWriteAndSync,
     /// A record was queued just after the log had found its queue empty.
     RecordQueuedDuringMark,
+    /// A write went before an older write, because it was its client's turn.
+    WriteOvertaken,
+    /// A leader had at least four uncommitted batches.
+    ManyBatchesUncommitted,
+    /// A follower responded to a heartbeat, which can confirm reads, while its log was syncing.
+    HeartbeatDuringSync,
     /// A compressed batch was replicated.
     CompressedBatchSent,
     /// A leader replicated a compressed batch of an earlier term.

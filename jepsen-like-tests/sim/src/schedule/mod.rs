@@ -46,6 +46,8 @@ pub(crate) struct Schedule {
 
 struct ScheduleState {
     dice: Dice,
+    /// Decides on which connection a client's call arrives.
+    connections: Dice,
     /// The probability, in thousandths, that a ready task goes to the back of the queue.
     yields_per_mille: u32,
     /// The probability, in thousandths, that a step of a thread is late.
@@ -97,6 +99,7 @@ impl Schedule {
             power_cuts: Arc::new(PowerCuts::new(world, disks, member, start)),
             state: Mutex::new(ScheduleState {
                 dice,
+                connections: world.dice(&format!("connections of m{member}.{start}")),
                 yields_per_mille,
                 late_steps_per_mille,
                 slow_per_mille,

@@ -2,19 +2,26 @@
 //! their callers, and would otherwise respond while the process is paused.
 
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use http_body_util::{BodyStream, StreamBody};
+use raft::tasks::ThreadStep;
 use raft::{PeerFuture, PeerHandler, PeerResponseStream};
 use raft_proto::peer;
+use server::ConnectionInfo;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::Service;
 
 use super::Schedule;
+use crate::rare::RareState;
+
+/// The ports from which calls arrive. Connections take turns, so the others overtake the busy one.
+const CLIENT_PORTS: [u16; 6] = [1, 1, 1, 2, 3, 4];
 
 /// The client API of a process.
 #[derive(Clone)]
@@ -39,7 +46,11 @@ impl Service<Request<Body>> for SimService {
         self.inner.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let port = *self.schedule.state.lock().connections.pick(&CLIENT_PORTS);
+        let mut connection = ConnectionInfo::default();
+        connection.remote = Some((Ipv4Addr::LOCALHOST, port).into());
+        request.extensions_mut().insert(connection);
         let Self { mut inner, schedule } = self.clone();
         self.schedule.run(Box::pin(async move {
             let Ok(response) = inner.call(request).await;
@@ -80,7 +91,6 @@ macro_rules! scheduled_calls {
 
 impl PeerHandler for ScheduledPeer {
     scheduled_calls! {
-        heartbeat(peer::AppendRequest) -> AppendResponse;
         vote(peer::VoteRequest) -> VoteResponse;
         pre_vote(peer::VoteRequest) -> VoteResponse;
         snapshot(BoxStream<'static, peer::SnapshotChunk>) -> SnapshotResponse;
@@ -89,6 +99,18 @@ impl PeerHandler for ScheduledPeer {
         read_index(peer::ReadIndexRequest) -> ReadIndexResponse;
         ask_leader(peer::AskLeaderRequest) -> AskLeaderResponse;
         hello(peer::HelloRequest) -> HelloResponse;
+    }
+
+    fn heartbeat(&self, request: peer::AppendRequest) -> PeerFuture<'_, peer::AppendResponse> {
+        let response = self.schedule.run(self.inner.heartbeat(request));
+        let step = self.schedule.state.lock().log_step;
+        Box::pin(async move {
+            let response = response.await?;
+            if step.0 == ThreadStep::Sync && self.schedule.state.lock().log_step == step {
+                self.schedule.world.reach(RareState::HeartbeatDuringSync);
+            }
+            Ok(response)
+        })
     }
 
     fn append(
