@@ -42,6 +42,9 @@ const LEASE_S: i32 = 40;
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which an unchanged node status is sent again. *Source*: the kubelet.
 const STATUS_REPORT_INTERVAL: Duration = Duration::from_secs(300);
+/// A worker sends two requests for a node whose status is due. With requests of a second, its round
+/// then still ends within the nodes' grace period.
+const NODES_PER_WORKER: usize = 20;
 const LEASES: &str = "kube-node-lease";
 
 /// Returns N for a node named `node-N`.
@@ -104,7 +107,8 @@ pub(super) async fn run(context: &Context, node_count: usize) {
         addresses: Mutex::default(),
     });
     on_change(&kubelets.nodes, &kubelets, Kubelets::node_changed);
-    reconcile_keys(context, "simulated-nodes", WORKERS, &queue, &kubelets, |it, key| {
+    let workers = WORKERS.max(node_count / NODES_PER_WORKER);
+    reconcile_keys(context, "simulated-nodes", workers, &queue, &kubelets, |it, key| {
         it.send_heartbeat(key.clone()).boxed()
     })
     .await;

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::resource::v1::{DeviceTaintRule, ResourceClaim, ResourceSlice};
 use serde_json::{Value, json};
 
-use crate::server::{LONG_AGO, PODS, ScriptedServer, failure, object, with_metadata};
+use crate::server::{LONG_AGO, NO_RESPONSE, PODS, ScriptedServer, failure, object, with_metadata};
 
 const WRITE_STATUS: &str = "PATCH /api/v1/namespaces/n/pods/p/status";
 
@@ -99,4 +99,15 @@ async fn each_deletion_of_a_node_gives_it_forty_seconds_to_return() {
     assert!(server.sent("DELETE").is_empty());
     server.run_for(3).await;
     assert_eq!(server.sent("DELETE").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_simulated_nodes_have_more_requests_in_flight() {
+    let server = ScriptedServer::new();
+    server.cache::<Node>(json!([]));
+    server.cache::<Pod>(json!([]));
+    server.on("POST /api/v1/nodes", &[NO_RESPONSE]);
+    tokio::spawn(simulated_nodes::run(server.context.clone(), 5000));
+    server.run_for(1).await;
+    assert_eq!(server.sent("POST /api/v1/nodes").len(), 250);
 }
