@@ -153,8 +153,14 @@ pub(crate) static DROP_INS: &[(&str, Option<EntryPoint>)] = &[
     ),
 ];
 
-const CTL_HELPERS: CtlHelpers =
-    CtlHelpers { find_servers: dns::find_servers, serve_console: server::serve_remote_console };
+const CTL_HELPERS: CtlHelpers = CtlHelpers {
+    find_servers: dns::find_servers,
+    serve_console: server::serve_remote_console,
+    #[cfg(feature = "kubernetes")]
+    local: Some(cluster::LOCAL_CLUSTER),
+    #[cfg(not(feature = "kubernetes"))]
+    local: None,
+};
 
 /// Prints Engram's version and the version of the etcd API.
 pub(crate) fn print_version() -> ExitCode {

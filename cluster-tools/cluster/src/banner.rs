@@ -1,14 +1,12 @@
 //! The text that a server prints when it is ready.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use server::version::ENGRAM_VERSION;
 use system::help;
 
 use super::folder::LocalServer;
-use super::token::{self, TokenRole};
-
-const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
+use super::token::{self, TOKEN_TTL, TokenRole};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Banner {

@@ -1,6 +1,8 @@
-//! Merges the settings of the command line with those of the configuration file.
+//! Merges the settings of the command line, the configuration file and the cluster.
 //!
-//! Invariant: both are parsed by [`SettingFlags`], so a key accepts exactly what its flag accepts.
+//! A local setting takes precedence, unless the cluster's setting was changed after it.
+//!
+//! Invariant: all are parsed by [`SettingFlags`], so a key accepts exactly what its flag accepts.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,20 +17,40 @@ use system::machine::ThisMachine;
 
 use super::flags::{SettingFlags, SetupFlags};
 use super::settings::ServerRecord;
+use super::shared_settings::{FlagValues, SharedSetting, SharedSettings, drop_shared};
 
 const DEFAULT_FILE: &str = "/etc/engram/cluster.yaml";
-
-/// The values of flags, by their names without leading dashes.
-type FlagValues = BTreeMap<String, Vec<String>>;
 
 /// The settings that `init` or `join` was given, which are stored for later starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GivenSettings {
     pub(crate) flags: FlagValues,
     pub(crate) config: Option<PathBuf>,
-    /// The settings from a backup or an adopted control plane, which have the lowest precedence.
+    /// The settings from a backup or an adopted control plane, which the file overrides.
     #[serde(default)]
     pub(crate) inherited: FlagValues,
+    #[serde(default)]
+    pub(crate) received: ReceivedSettings,
+}
+
+/// A server's copy of the cluster's settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReceivedSettings {
+    /// It lacks the settings that this machine had itself, so that deleting their lines ends them.
+    settings: SharedSettings,
+    /// The digests of the local settings that no longer apply. An empty list has an empty digest.
+    superseded: BTreeMap<String, String>,
+    /// The digests that `settings` had with this machine's own files, to recognize later edits.
+    originals: BTreeMap<String, String>,
+}
+
+impl ReceivedSettings {
+    fn new(settings: SharedSettings, superseded: BTreeMap<String, String>) -> Self {
+        let originals = settings.0.iter().filter_map(|(name, setting)| {
+            Some((name.clone(), setting.read_originals(name)?.digest()))
+        });
+        Self { originals: originals.collect(), settings, superseded }
+    }
 }
 
 impl GivenSettings {
@@ -42,44 +64,100 @@ impl GivenSettings {
             Some((arg.get_long()?.to_owned(), values.collect()))
         });
         let config = setup.config.as_ref().map(std::path::absolute).transpose()?;
-        Ok(Self { flags: flags.collect(), config, inherited: FlagValues::new() })
+        Ok(Self { flags: flags.collect(), config, ..Self::default() })
     }
 
-    /// Reads the configuration file, and returns its settings with the flags taking precedence.
+    /// Returns the settings from all sources. The cluster's settings have their original paths.
     pub(crate) fn read(&self) -> Result<SettingFlags> {
-        parse(&self.merge()?)
+        parse(&self.resolve()?.merge(None))
     }
 
-    /// Reads the settings of a known server, whose node gets its name and address by default.
-    pub(crate) fn read_for(&self, server: &ServerRecord) -> Result<SettingFlags> {
-        let mut values = self.merge()?;
-        if parse(&values)?.node && server.address.is_ipv4() {
-            values.entry("node-name".to_owned()).or_insert(vec![server.name.clone()]);
-            values.entry("node-ip".to_owned()).or_insert(vec![server.address.to_string()]);
+    /// Reads the configuration file and the files that it names, and applies the precedence.
+    pub(crate) fn resolve(&self) -> Result<ResolvedSettings> {
+        Ok(self.resolve_with(&self.read_file()?))
+    }
+
+    /// Applies the precedence, as if the configuration file had these values.
+    pub(crate) fn resolve_with(&self, file: &FlagValues) -> ResolvedSettings {
+        let local = self.merge_local(file);
+        let mut own = SharedSettings::capture(&local);
+        let ReceivedSettings { settings: mut received, superseded, originals } =
+            self.received.clone();
+        let is_superseded = |name: &String, it: &mut SharedSetting| {
+            superseded.get(name).is_some_and(|digest| *digest == it.digest_without_files())
+        };
+        let ignored = SharedSettings(own.0.extract_if(.., is_superseded).collect());
+        received.0.retain(|name, _| {
+            let key = name.split('=').next().unwrap_or_default();
+            let is_emptied = local.get(key).is_some_and(Vec::is_empty);
+            !own.0.contains_key(name) && (!is_emptied || superseded.contains_key(key))
+        });
+        for (name, setting) in &mut received.0 {
+            let is_edited = |it: &SharedSetting| originals.get(name) != Some(&it.digest());
+            if let Some(edited) = setting.read_originals(name).filter(is_edited) {
+                *setting = edited;
+            }
         }
-        parse(&values)
+        let local = drop_shared(&local, |name| ignored.0.contains_key(name));
+        ResolvedSettings { local, own, received, ignored }
+    }
+
+    /// Takes the cluster's settings, except for those that this machine sets itself.
+    pub(crate) fn receive(&mut self, settings: &SharedSettings) -> Result<()> {
+        self.received = ReceivedSettings::new(settings.clone(), self.received.superseded.clone());
+        let resolved = self.resolve()?;
+        for name in resolved.shared().list_differences(settings) {
+            system::help::print_error(&format!("this server's {name} differs from the cluster's"));
+        }
+        self.received.settings = resolved.received;
+        Ok(())
+    }
+
+    /// Makes exactly these shared settings apply, until a local setting is edited.
+    pub(crate) fn enforce(&mut self, mut settings: SharedSettings) -> Result<()> {
+        let local = self.merge_local(&self.read_file()?);
+        let emptied = local.iter().filter(|(_, values)| values.is_empty());
+        let mut superseded = BTreeMap::from_iter(emptied.map(|it| (it.0.clone(), String::new())));
+        for (name, own) in SharedSettings::capture(&local).0 {
+            if settings.0.get(&name) == Some(&own) {
+                settings.0.remove(&name);
+            } else {
+                superseded.insert(name, own.digest_without_files());
+            }
+        }
+        self.received = ReceivedSettings::new(settings, superseded);
+        Ok(())
+    }
+
+    /// Forgets that a local setting was superseded once it has been edited, so that it applies if
+    /// it gets its earlier value again.
+    pub(crate) fn forget_edited(&mut self, resolved: &ResolvedSettings) {
+        let superseded = &mut self.received.superseded;
+        superseded
+            .retain(|name, digest| digest.is_empty() || resolved.ignored.0.contains_key(name));
     }
 
     /// Returns these settings, with those of a later command line taking precedence.
     pub(crate) fn overlay(&self, later: Self) -> Self {
+        let mut earlier = self.clone();
+        let repeated = SharedSettings::capture(&later.flags);
+        earlier.received.superseded.retain(|name, _| !repeated.0.contains_key(name));
         let flags = self.flags.clone().into_iter().chain(later.flags).collect();
-        Self {
-            flags,
-            config: later.config.or(self.config.clone()),
-            inherited: self.inherited.clone(),
-        }
+        Self { flags, config: later.config.or(self.config.clone()), ..earlier }
     }
 
-    /// Returns the values from all sources. A list adds to the inherited list, unless it is empty.
-    pub(crate) fn merge(&self) -> Result<FlagValues> {
+    /// Returns the values of this machine. A list adds to the inherited list, unless it is empty.
+    fn merge_local(&self, file: &FlagValues) -> FlagValues {
         let mut all = self.inherited.clone();
-        for (name, values) in self.merge_file()? {
+        for (name, values) in
+            FlagValues::from_iter(file.clone().into_iter().chain(self.flags.clone()))
+        {
             let adds = !values.is_empty() && (name.ends_with("-arg") || name == "tls-san");
             let merged = all.entry(name).or_default();
             merged.retain(|value| adds && !values.contains(value));
             merged.extend(values);
         }
-        Ok(all)
+        all
     }
 
     /// Lists the flags that stop applying if these settings are replaced by `new`.
@@ -97,13 +175,54 @@ impl GivenSettings {
             .collect()
     }
 
-    fn merge_file(&self) -> Result<FlagValues> {
-        let default = Some(Path::new(DEFAULT_FILE)).filter(|path| path.exists());
-        let Some(path) = self.config.as_deref().or(default) else { return Ok(self.flags.clone()) };
+    pub(crate) fn file_path(&self) -> Option<&Path> {
+        self.config.as_deref().or(Some(Path::new(DEFAULT_FILE)).filter(|path| path.exists()))
+    }
+
+    pub(crate) fn read_file(&self) -> Result<FlagValues> {
+        let Some(path) = self.file_path() else { return Ok(FlagValues::new()) };
         let bytes = ThisMachine.file(&path.to_string_lossy())?;
-        let mut values = parse_file(&bytes).with_context(|| path.display().to_string())?;
-        values.extend(self.flags.clone());
-        Ok(values)
+        parse_file(&bytes).with_context(|| path.display().to_string())
+    }
+}
+
+/// The settings with which a server starts.
+#[derive(Clone, PartialEq)]
+pub(crate) struct ResolvedSettings {
+    /// The values of this machine that apply.
+    pub(crate) local: FlagValues,
+    /// The shared settings among `local`.
+    own: SharedSettings,
+    /// The settings from the cluster that apply.
+    pub(crate) received: SharedSettings,
+    /// The settings of this machine that the cluster has superseded.
+    pub(crate) ignored: SharedSettings,
+}
+
+impl ResolvedSettings {
+    pub(crate) fn shared(&self) -> SharedSettings {
+        SharedSettings(self.received.0.clone().into_iter().chain(self.own.0.clone()).collect())
+    }
+
+    /// Returns all values. `copies` is the folder with the files of the received settings.
+    pub(crate) fn merge(&self, copies: Option<&Path>) -> FlagValues {
+        let mut values = self.local.clone();
+        self.received.add_to(&mut values, copies);
+        values
+    }
+
+    /// Parses the settings of a known server, whose node gets its name and address by default.
+    pub(crate) fn parse_for(
+        &self,
+        server: &ServerRecord,
+        copies: Option<&Path>,
+    ) -> Result<SettingFlags> {
+        let mut values = self.merge(copies);
+        if parse(&values)?.node && server.address.is_ipv4() {
+            values.entry("node-name".to_owned()).or_insert(vec![server.name.clone()]);
+            values.entry("node-ip".to_owned()).or_insert(vec![server.address.to_string()]);
+        }
+        parse(&values)
     }
 }
 
@@ -138,7 +257,7 @@ fn parse_file(bytes: &[u8]) -> Result<FlagValues> {
     Ok(values)
 }
 
-fn parse(values: &FlagValues) -> Result<SettingFlags> {
+pub(crate) fn parse(values: &FlagValues) -> Result<SettingFlags> {
     let (command, mut args) = (SettingFlags::command(), vec![String::new()]);
     for (name, values) in values {
         let Some(arg) = command.get_arguments().find(|arg| arg.get_long() == Some(name)) else {

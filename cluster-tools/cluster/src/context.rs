@@ -11,6 +11,7 @@ use server::Member;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
+use super::config_file::ResolvedSettings;
 use super::deny_list::ServerDenyList;
 use super::folder::LocalServer;
 use super::records::StoreClient;
@@ -27,8 +28,26 @@ pub(crate) enum StartStage {
     Ready,
 }
 
+/// The settings of one run of a server's process.
+pub(crate) struct SettingsRun {
+    /// A random number, by which a command tells that the server has restarted.
+    pub(crate) id: u64,
+    pub(crate) running: ResolvedSettings,
+    /// Locked while the server prepares a restart, and until it has saved new settings.
+    pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
+    /// The reason why Kubernetes did not start in this run.
+    pub(crate) failure: OnceLock<String>,
+}
+
+impl SettingsRun {
+    pub(crate) fn new(running: ResolvedSettings) -> Self {
+        Self { id: rand::random(), running, changing: Arc::default(), failure: OnceLock::new() }
+    }
+}
+
 pub(crate) struct ServerContext {
     pub(crate) local: LocalServer,
+    pub(crate) settings: SettingsRun,
     pub(crate) deny_list: Arc<ServerDenyList>,
     /// The store member, as soon as it has opened its data. It may have no quorum.
     pub(crate) member: OnceLock<Arc<Member>>,

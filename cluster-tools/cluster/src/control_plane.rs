@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use api_storage::storage::{EtcdOptions, EtcdStorage};
 use apiserver::rest::{Connections, Health};
 use apiserver::serve::{self, Server};
@@ -15,9 +15,13 @@ use components::apiserver::ApiServerSetup;
 use components::controllers::health::ControllersCheck;
 use controller_runtime::Client;
 use controllers::access::service_accounts::wait_for_default_account;
-use controllers::joining::{ControlPlaneState, JoinError, ListedServer, OwnNode, admit_nodes};
+use controllers::joining::{
+    ClusterAdmin, ClusterApi, ControlPlaneState, JoinError, ListedServer, OwnNode, admit_nodes,
+};
 use futures::FutureExt as _;
-use node::{Enrolment, HostFlags, NodeHost, NodeTask, create_storage_class, stop_leftover_pods};
+use node::{
+    BuiltInPart, Enrolment, HostFlags, NodeHost, NodeTask, create_storage_class, stop_leftover_pods,
+};
 use server::Member;
 use system::help;
 use tokio::sync::oneshot;
@@ -28,11 +32,15 @@ use tokio_util::sync::CancellationToken;
 use super::access::SECRETS_FOLDER;
 use super::campaign::MemberPeers;
 use super::context::{PROGRESS_INTERVAL, ServerContext, StartStage};
+use super::folder::ServerPhase;
 use super::keys::{CaName, Keyring};
-use super::manifests;
 use super::parts::KubernetesParts;
 use super::records::{DEFAULTS_RECORD, ROOT};
+use super::rollout::record;
+use super::roster::{EPOCH_RECORD, Epoch};
+use super::{manifests, prepared};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How long requests may delay the shutdown. Without a quorum, they would never finish.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -68,7 +76,9 @@ pub(crate) async fn run(
         super::campaign::run(manager.connection.clone(), service.clone(), options, stop)
     });
     start_admitting_nodes(&context, node.as_ref().and_then(HostFlags::own_node));
-    let routing = node.is_none().then(|| start_routing(&context, &client)).flatten();
+    let routing = (node.is_none() && runs(&context, BuiltInPart::PodNetwork))
+        .then(|| start_routing(&context, &client))
+        .flatten();
     let mut node_task = None;
     let running = async {
         prepare_cluster(&context, &client).await;
@@ -136,23 +146,53 @@ async fn start_apiserver(
 }
 
 /// Creates the default objects, and waits until the controllers let pods be created.
-async fn prepare_cluster(context: &ServerContext, client: &Client) {
-    while let Err(error) = create_defaults(context).await {
-        tracing::warn!(%error, "cannot create the default StorageClass yet");
+async fn prepare_cluster(context: &Arc<ServerContext>, client: &Client) {
+    let api = loop {
+        match create_defaults(context).await {
+            Ok(api) => break api,
+            Err(error) => tracing::warn!(%error, "cannot create the default objects yet"),
+        }
         sleep(RETRY_INTERVAL).await;
-    }
+    };
+    let own = Arc::clone(context);
+    let leads = move || own.member.get().is_some_and(|it| it.leadership().is_leader);
+    context.spawn(node::maintain_objects(api, leads).map(Ok));
     if !matches!(timeout(PROGRESS_INTERVAL, wait_for_default_account(client)).await, Ok(Ok(()))) {
         tracing::warn!("the controllers have not created the default ServiceAccount yet");
     }
 }
 
-async fn create_defaults(context: &ServerContext) -> Result<()> {
+async fn create_defaults(context: &ServerContext) -> Result<ClusterApi> {
     let store = context.store()?;
-    if store.get::<serde_json::Value>(DEFAULTS_RECORD).await?.is_none() {
+    let admin = ClusterAdmin::open(&context.local.folder.pki().admin_kubeconfig()).await?;
+    if runs(context, BuiltInPart::LocalVolumes)
+        && store.get::<serde_json::Value>(DEFAULTS_RECORD).await?.is_none()
+    {
         create_storage_class(&context.local.folder.pki().admin_kubeconfig()).await?;
         store.put_if(DEFAULTS_RECORD, &serde_json::json!({"version": 1}), 0).await?;
     }
+    // Order: nodes and the objects of the built-in parts follow the published settings. A server
+    // of an existing cluster must start even if the store rejects writes.
+    let is_new = context.local.state.phase == ServerPhase::Creating;
+    let published = timeout(PROGRESS_INTERVAL, wait_until_published(context, &admin.api)).await;
+    ensure!(matches!(published, Ok(Ok(()))) || !is_new, "the settings for nodes are not published");
+    if is_new {
+        node::update_objects(&admin.api).await;
+    }
+    prepared::accept_node_token(&context.local, &admin).await?;
+    Ok(admin.api)
+}
+
+async fn wait_until_published(context: &ServerContext, api: &ClusterApi) -> Result<()> {
+    let Some(agreed) = record::find_agreed(context).await? else { return Ok(()) };
+    while api.cluster_info().await?.is_none_or(|it| it.0.disabled != agreed.list_disabled()) {
+        sleep(POLL_INTERVAL).await;
+    }
     Ok(())
+}
+
+fn runs(context: &ServerContext, part: BuiltInPart) -> bool {
+    !part.is_in(&context.settings.running.shared().list_disabled())
 }
 
 /// Admits nodes in the background until the server stops. `own` is the server's own node.
@@ -174,6 +214,9 @@ fn start_admitting_nodes(context: &Arc<ServerContext>, own: Option<OwnNode>) {
 
 async fn read_state(context: Arc<ServerContext>) -> Result<ControlPlaneState> {
     let records = context.store()?.servers().await?;
+    let epoch = context.store()?.get::<Epoch>(EPOCH_RECORD).await?;
+    // Nodes must get certificates even if the record of the settings is damaged.
+    let agreed = record::find_agreed(&context).await.ok().flatten();
     let keyring = Keyring::load(&context.local.folder.0)?;
     let servers =
         records.iter().map(|it| ListedServer { name: it.name.clone(), address: it.api_address() });
@@ -183,6 +226,8 @@ async fn read_state(context: Arc<ServerContext>) -> Result<ControlPlaneState> {
         revoked_workers: context.deny_list.list_workers(),
         ca_bundle: keyring.ca_bundle(CaName::Kubernetes),
         generation: keyring.generation,
+        epoch: epoch.map_or(0, |it| it.value.revision),
+        disabled: agreed.map(|it| it.list_disabled()),
     })
 }
 

@@ -6,17 +6,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use clap::{Args, Parser, value_parser};
+use clap::{Args, Parser, ValueEnum, value_parser};
 use go_text::duration;
 use node::ranges::{RangeFlags, RangeList, ensure_disjoint};
-use node::{HostFlags, parse_node_name};
+use node::{BuiltInPart, HostFlags, parse_node_name};
 use rustls::pki_types::ServerName;
 use system::machine;
 
 use super::keys::CERTIFICATE_LIFETIME_MIN;
 use super::settings::{ClusterSettings, ServerRecord};
 
+pub(crate) const NEW_ADDRESS_ADVICE: &str = "if the only server has a new address, run `engram \
+    cluster recover --address IP`";
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum OutputFormat {
+    Table,
+    Json,
+}
 
 // The flags of the commands that set a server up. Like the next comment, this is not a doc comment,
 // because clap would use it in place of each command's description.
@@ -74,6 +82,9 @@ pub(crate) struct SettingFlags {
     /// The public key (age1...) that encrypts the backup, which then includes the cluster's keys
     #[arg(long, value_name = "KEY")]
     pub(crate) backup_public_key: Option<String>,
+    /// Built-in parts to turn off, so that add-ons can replace them
+    #[arg(long, value_name = "PART", value_delimiter = ',', ignore_case = true)]
+    pub(crate) disable: Vec<BuiltInPart>,
     /// A flag of `engram server`, as in --store-arg=--quota-backend-bytes=8589934592
     #[arg(long, value_name = "FLAG", allow_hyphen_values = true)]
     pub(crate) store_arg: Vec<String>,
@@ -139,7 +150,8 @@ impl SettingFlags {
     /// Rejects settings that contradict each other, the server's identity or its cluster.
     pub(crate) fn check(&self, server: &ServerRecord, cluster: &ClusterSettings) -> Result<()> {
         check_fixed("--name", &self.name, &server.name)?;
-        check_fixed("--address", &self.address, &server.address)?;
+        check_fixed("--address", &self.address, &server.address)
+            .map_err(|error| anyhow!("{error}; {NEW_ADDRESS_ADVICE}"))?;
         check_fixed("--api-port", &self.api_port, &server.api_port)?;
         check_fixed("--client-port", &self.client_port, &server.client_port)?;
         check_fixed("--peer-port", &self.peer_port, &server.peer_port)?;
@@ -161,10 +173,11 @@ impl SettingFlags {
         if cluster.store_only {
             let others = [
                 ("--node", !self.node),
+                ("--disable", self.disable.is_empty()),
                 ("--apiserver-arg", self.apiserver_arg.is_empty()),
                 ("--controllers-arg", self.controllers_arg.is_empty()),
             ];
-            for (flag, is_absent) in [ranges.map(|it| (it.0, it.1.is_none())), others].concat() {
+            for (flag, is_absent) in ranges.iter().map(|it| (it.0, it.1.is_none())).chain(others) {
                 ensure!(is_absent, "{flag} needs Kubernetes, but the cluster is --store-only");
             }
             return Ok(());
@@ -198,7 +211,7 @@ pub(crate) fn parse_server_name(text: &str) -> Result<String> {
     name.context("a server's name must be a DNS name in lower case, of at most 63 bytes")
 }
 
-fn parse_address(text: &str) -> Result<IpAddr> {
+pub(crate) fn parse_address(text: &str) -> Result<IpAddr> {
     let address = text.trim_matches(['[', ']']).parse::<IpAddr>()?.to_canonical();
     ensure!(!address.is_unspecified() && !address.is_multicast(), "one address of this machine");
     Ok(address)

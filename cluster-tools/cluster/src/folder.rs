@@ -42,6 +42,13 @@ impl ServerFolder {
         Ok(Self(path))
     }
 
+    /// Returns the folder that a command without `--data-dir` uses.
+    pub(crate) fn from_environment() -> Result<Self> {
+        Self::new(
+            std::env::var_os("ENGRAM_CLUSTER_DIR").filter(|it| !it.is_empty()).map(Into::into),
+        )
+    }
+
     /// Returns the data directory of the store member.
     pub(crate) fn store_dir(&self) -> PathBuf {
         self.0.join("store")
@@ -171,6 +178,16 @@ pub(crate) struct ServerState {
     pub(crate) certificate_lifetime_s: Option<u64>,
     /// The peer URLs of the voters when this server joined.
     pub(crate) join_peer_urls: Vec<String>,
+    /// The tokens from `init --keys` that the cluster does not accept yet.
+    #[serde(default)]
+    pub(crate) prepared_tokens: PreparedTokens,
+}
+
+/// The secrets of join tokens that were chosen before the cluster existed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PreparedTokens {
+    pub(crate) server: Option<String>,
+    pub(crate) node: Option<String>,
 }
 
 impl ServerState {
@@ -189,6 +206,7 @@ impl ServerState {
             given,
             certificate_lifetime_s: None,
             join_peer_urls,
+            prepared_tokens: PreparedTokens::default(),
         }
     }
 }
@@ -268,8 +286,28 @@ impl std::fmt::Display for NeedsOperator {
     }
 }
 
+/// The error with which the server of a folder stops in order to start again, and the reason.
+#[derive(Debug)]
+pub(crate) struct RestartRequested(pub(crate) ServerFolder, pub(crate) &'static str);
+
+impl std::fmt::Display for RestartRequested {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the server restarts {}", self.1)
+    }
+}
+
 pub(crate) fn save_phase(folder: &ServerFolder, phase: ServerPhase) -> Result<LocalServer> {
+    update_state(folder, |state| state.phase = phase)
+}
+
+/// Changes `server.json` for one of the tasks of the running server.
+pub(crate) fn update_state(
+    folder: &ServerFolder,
+    change: impl FnOnce(&mut ServerState),
+) -> Result<LocalServer> {
+    static UPDATING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _updating = UPDATING.lock();
     let mut local = folder.read_server()?;
-    local.state.phase = phase;
+    change(&mut local.state);
     local.save().map(|()| local)
 }

@@ -30,7 +30,7 @@ use super::maintenance::workspace;
 use super::management::{CallError, client};
 use super::probe::ServerPorts;
 use super::settings::ServerRecord;
-use super::setup::ServerLaunch;
+use super::setup::{ServerLaunch, find_running, report_unchanged};
 use super::token::ServerToken;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -50,6 +50,9 @@ pub(crate) struct JoinCommand {
     /// Take the place of this dead server, whose name and address this machine may have
     #[arg(long, value_name = "NAME", value_parser = parse_server_name)]
     replace: Option<String>,
+    /// Keep trying for this long, for a cluster whose machines are still booting
+    #[arg(long, value_name = "DURATION", value_parser = go_text::duration::parse_unsigned)]
+    wait: Option<Duration>,
     #[command(flatten)]
     confirm: ConfirmFlags,
     #[command(flatten)]
@@ -59,10 +62,24 @@ pub(crate) struct JoinCommand {
 impl JoinCommand {
     pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
         let given = GivenSettings::new(&self.setup, matches)?;
+        let token = self.token.as_deref().map(str::parse::<ServerToken>).transpose()?;
+        if let Some(local) = find_running(&folder, &given)? {
+            let is_member = match &token {
+                Some(token) => {
+                    replace::find_membership(&local, &self.server, token).await
+                        == Membership::Member
+                }
+                None => true,
+            };
+            ensure!(
+                is_member && !local.state.join_peer_urls.is_empty(),
+                "the server in {folder} is already running, and has not joined that cluster"
+            );
+            return report_unchanged(&local).await;
+        }
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
         launch.may_have_token = true;
         let existing = launch.find_existing(&given)?;
-        let token = self.token.as_deref().map(str::parse::<ServerToken>).transpose()?;
         let membership = match (&existing, &token) {
             (Some(local), Some(token)) => {
                 replace::find_membership(local, &self.server, token).await
@@ -87,6 +104,7 @@ impl JoinCommand {
             token,
             server,
             replace: self.replace,
+            wait: self.wait.unwrap_or_default(),
             has_foreign_data: membership == Membership::Foreign,
         };
         let ports = ServerPorts::open(&joiner.server)?;
@@ -107,6 +125,7 @@ struct Joiner {
     token: ServerToken,
     server: ServerRecord,
     replace: Option<String>,
+    wait: Duration,
     has_foreign_data: bool,
 }
 
@@ -141,7 +160,7 @@ impl Joiner {
     ) -> Result<LocalServer> {
         let mut state =
             ServerState::new(ServerPhase::Joining, self.server.clone(), offer.cluster, given);
-        state.given.inherited.extend(offer.inherited);
+        state.given.receive(&offer.settings)?;
         state.join_peer_urls = offer.voters.iter().map(ServerRecord::peer_url).collect();
         let local = launch.create(state, &offer.keyring)?;
         let grant: JoinGrant = self.call(ADD_CALL).await?;
@@ -177,7 +196,7 @@ impl Joiner {
                 Some(_) => BUSY_TIMEOUT,
                 None => UNREACHABLE_TIMEOUT,
             };
-            if began.elapsed() > timeout {
+            if began.elapsed() > timeout.max(self.wait) {
                 return Err(error);
             }
             if reported != error.to_string() {

@@ -24,14 +24,17 @@ mod maintenance;
 mod management;
 mod manifests;
 mod parts;
+mod prepared;
 mod probe;
 mod process;
 mod records;
 mod revocation;
+mod rollout;
 mod roster;
 mod service;
 mod settings;
 mod setup;
+mod shared_settings;
 mod token;
 
 use std::ffi::OsString;
@@ -42,7 +45,8 @@ use anyhow::{Context as _, Result};
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use system::help;
 
-use self::folder::{NeedsOperator, ServerFolder};
+use self::folder::{NeedsOperator, RestartRequested, ServerFolder};
+pub use self::maintenance::doctor::LOCAL_CLUSTER;
 pub use self::maintenance::find_encryption;
 use self::setup::ServerLaunch;
 
@@ -69,6 +73,10 @@ enum ClusterAction {
     Join(join::JoinCommand),
     /// Run the server that `init` or `join` has set up on this machine
     Run,
+    /// Show each setting and its origin, or change the settings of all servers
+    Settings(rollout::SettingsCommand),
+    /// Create the keys and join tokens of a future cluster, so that its machines can boot together
+    Prepare(prepared::PrepareCommand),
     /// Print a new token with which servers or workers can join
     Token(token::TokenCommand),
     #[command(flatten)]
@@ -100,8 +108,8 @@ pub fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
         return ExitCode::from(*health as u8);
     }
     help::print_error(&format!("{error:#}"));
-    if let Some(pause) = error.downcast_ref::<maintenance::monitor::PauseRequested>() {
-        help::print_error(&format!("cannot restart: {}", pause.restart()));
+    if let Some(RestartRequested(folder, _)) = error.downcast_ref() {
+        help::print_error(&format!("cannot restart: {}", folder.exec_server()));
     }
     if error.is::<NeedsOperator>() { EXIT_NEEDS_OPERATOR.into() } else { ExitCode::FAILURE }
 }
@@ -113,7 +121,9 @@ async fn execute(matches: &ArgMatches) -> Result<()> {
     match action {
         ClusterAction::Init(command) => command.run(folder, matches).await,
         ClusterAction::Join(command) => command.run(folder, matches).await,
-        ClusterAction::Run => ServerLaunch::new(&folder, true)?.start(folder.read_server()?).await,
+        ClusterAction::Run => ServerLaunch::new(&folder, true)?.resume().await,
+        ClusterAction::Settings(command) => command.run(&folder).await,
+        ClusterAction::Prepare(command) => command.run(),
         ClusterAction::Env => access::print_environment(&folder.open()?).await,
         ClusterAction::Kubeconfig(command) => command.run(&folder.open()?).await,
         ClusterAction::Credentials(command) => command.run(&folder.open()?).await,

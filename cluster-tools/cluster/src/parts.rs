@@ -15,9 +15,11 @@ use node::ranges::RangeList;
 use node::{HostFlags, NodeHost};
 use server::config::{self, Resolution};
 
+use super::config_file::ResolvedSettings;
 use super::flags::SettingFlags;
 use super::folder::{LocalServer, ServerPhase, ServerState};
 use super::keys::{discard_privileged_kubelet_client, write_pki};
+use super::shared_settings::name_of;
 
 /// The flags that a user cannot pass to a part, in addition to those that the server sets.
 const FORBIDDEN: [&str; 16] = [
@@ -43,6 +45,7 @@ const ADDITIVE: &str = "enable-admission-plugins";
 
 /// The validated configuration of a server's parts.
 pub(crate) struct ServerParts {
+    pub(crate) settings: ResolvedSettings,
     pub(crate) store: Resolution,
     pub(crate) kubernetes: Option<KubernetesParts>,
 }
@@ -60,17 +63,29 @@ impl ServerParts {
     /// parts. Nothing is started.
     pub(crate) fn read(local: &mut LocalServer) -> Result<Self> {
         let state = &mut local.state;
-        let flags = state.given.read_for(&state.server)?;
+        let settings = state.given.resolve()?;
+        state.given.forget_edited(&settings);
+        let flags = settings.parse_for(&state.server, None)?;
         flags.check(&state.server, &state.cluster)?;
         state.server.tls_sans.clone_from(&flags.tls_san);
-        let node_name = state.given.merge()?.remove("node-name").and_then(|mut all| all.pop());
+        let node_name = settings.local.get("node-name").and_then(|all| all.last().cloned());
         state.server.node = flags.node.then(|| node_name.unwrap_or(state.server.name.clone()));
         state.certificate_lifetime_s = flags.certificate_lifetime.map(|it| it.as_secs());
         discard_privileged_kubelet_client(&local.folder.0)?;
         write_pki(&local.folder.0, &local.names())?;
+        Self::configure(local, settings)
+    }
+
+    /// Configures the parts with the present certificates. This sets the egress proxies of the
+    /// process, so a running server must not call it.
+    pub(crate) fn configure(local: &LocalServer, settings: ResolvedSettings) -> Result<Self> {
+        let copies = local.folder.pki().policy_files();
+        let flags = settings.parse_for(&local.state.server, Some(&copies))?;
+        flags.check(&local.state.server, &local.state.cluster)?;
+        settings.received.write_files(&copies)?;
         let store = read_store(local, &flags).context("--store-arg")?;
         if local.state.cluster.store_only {
-            return Ok(Self { store, kubernetes: None });
+            return Ok(Self { settings, store, kubernetes: None });
         }
         let mut apiserver =
             read_apiserver(local, &flags.apiserver_arg).context("--apiserver-arg")?;
@@ -80,13 +95,16 @@ impl ServerParts {
                 PastSource::new(archive.url.clone(), Default::default(), local.folder.0.clone());
             apiserver.options.past.get_or_insert(source);
         }
-        let controllers =
+        let mut controllers =
             read_controllers(local, &flags.controllers_arg).context("--controllers-arg")?;
+        for name in flags.disable.iter().filter_map(|part| part.controller()) {
+            controllers.options.controllers.remove(name);
+        }
         let node = flags.node.then_some(flags.host);
         let has_election_flags =
             flags.controllers_arg.iter().any(|flag| name_of(flag).starts_with("leader-elect-"));
         let parts = KubernetesParts { apiserver, controllers, has_election_flags, node };
-        Ok(Self { store, kubernetes: Some(parts) })
+        Ok(Self { settings, store, kubernetes: Some(parts) })
     }
 
     /// Does the same as [`Self::read`], and checks that this machine can run the server's node.
@@ -202,8 +220,4 @@ fn merge(mut fixed: Vec<String>, defaults: &[&str], given: &[String]) -> Result<
     fixed.extend(defaults.iter().filter(|it| is_kept(name_of(it))).map(|it| (*it).to_owned()));
     fixed.extend(given.iter().map(|flag| format!("--{}", flag.trim().trim_start_matches('-'))));
     Ok(fixed)
-}
-
-fn name_of(flag: &str) -> String {
-    flag.trim().trim_start_matches('-').split('=').next().unwrap_or_default().replace('_', "-")
 }

@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
+use super::flags::NEW_ADDRESS_ADVICE;
 use super::management::{CONNECT_TIMEOUT, PROBE_BYTE, client};
 use super::settings::ServerRecord;
 
@@ -26,7 +27,10 @@ impl ServerPorts {
         let listen = |(flag, address): (&str, SocketAddr)| match apiserver::serve::listen(address) {
             Ok(listener) => Ok(listener),
             Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
-                bail!("--address: {} is not an address of this machine", server.address)
+                let address = server.address;
+                bail!(
+                    "--address: {address} is not an address of this machine; {NEW_ADDRESS_ADVICE}"
+                )
             }
             Err(error) => bail!("cannot listen on {address} ({flag}): {error}"),
         };

@@ -27,14 +27,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::access::{encrypt_adopted_secrets, keep_renewed};
 use super::banner::Banner;
-use super::context::{PROGRESS_INTERVAL, ServerContext, StartStage};
+use super::context::{PROGRESS_INTERVAL, ServerContext, SettingsRun, StartStage};
 use super::deny_list::{self, ServerDenyList};
 use super::folder::{LocalServer, NeedsOperator, ServerPhase, save_phase};
-use super::maintenance::monitor;
+use super::maintenance::{doctor, monitor};
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
-use super::{control_plane, service};
+use super::{control_plane, prepared, rollout, service};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The limit on connections to the API port if it has only the management service.
@@ -65,6 +65,7 @@ pub(crate) async fn run(
     parts: ServerParts,
     listener: TcpListener,
     banner: Banner,
+    is_trial: bool,
 ) -> Result<()> {
     let Resolution { mut config, warnings, .. } = parts.store;
     config.tls.rechecks_connections = true;
@@ -78,6 +79,7 @@ pub(crate) async fn run(
     let deny_list = Arc::new(ServerDenyList::load(&local.folder));
     let context = Arc::new(ServerContext {
         local,
+        settings: SettingsRun::new(parts.settings),
         deny_list: Arc::clone(&deny_list),
         member: OnceLock::new(),
         encrypted_storage: OnceLock::new(),
@@ -89,6 +91,9 @@ pub(crate) async fn run(
         shutdown: CancellationToken::new(),
         failures,
     });
+    if is_trial {
+        rollout::trial::supervise(&context)?;
+    }
     config.tls.denied_names =
         Some(DeniedNames(Arc::new(move |user| deny_list.denies_store_user(user))));
     let tls = Tls::load(&config.tls, &config.data_dir, &[], &config.listen_peer_urls)?;
@@ -106,6 +111,7 @@ pub(crate) async fn run(
         kubernetes: parts.kubernetes.map(|parts| (parts, connections)),
         control_plane: None,
         banner,
+        is_trial,
     };
     let process = MemberProcess {
         sidecar: Some(Box::new(sidecar)),
@@ -115,6 +121,7 @@ pub(crate) async fn run(
         contacts_folder: Some(context.local.folder.0.clone()),
         cluster_keys: Some(super::maintenance::follow_keys(context.local.clone())),
         repair_progress: context.repair.clone(),
+        examine: Some(doctor::examine_for_console),
         ..MemberProcess::default()
     };
     let result = tokio::task::spawn_blocking(move || process.run(config)).await?;
@@ -156,6 +163,8 @@ fn start_tasks(context: &Arc<ServerContext>) {
     context.spawn(encrypt_adopted_secrets(Arc::clone(context)));
     context.spawn(follow_deny_list(Arc::clone(context)));
     context.spawn(report_waiting(Arc::clone(context)));
+    context.spawn(rollout::record::maintain(Arc::clone(context)));
+    context.spawn(doctor::serve_console(context.local.clone()));
     monitor::start(context);
 }
 
@@ -185,6 +194,8 @@ struct ServerSidecar {
     kubernetes: Option<(KubernetesParts, Connections)>,
     control_plane: Option<JoinHandle<Result<()>>>,
     banner: Banner,
+    /// Whether a failed start leads back to earlier settings.
+    is_trial: bool,
 }
 
 #[async_trait::async_trait]
@@ -201,6 +212,7 @@ impl Sidecar for ServerSidecar {
         let mut reported = Instant::now();
         while let Err(error) = async {
             promote(member).await?;
+            prepared::accept_server_token(local, &store).await?;
             enable_auth(&store).await
         }
         .await
@@ -238,7 +250,9 @@ impl Sidecar for ServerSidecar {
                 // An exit could cost the quorum, for example if several servers share a mistake.
                 if let Err(error) = &result
                     && member.consensus().members().len() > 1
+                    && !self.is_trial
                 {
+                    self.context.settings.failure.get_or_init(|| format!("{error:#}"));
                     help::print_error(&format!("{error:#}; only the store runs until a restart"));
                     std::future::pending::<()>().await;
                 }

@@ -1,6 +1,6 @@
 //! The client with which servers and commands use the store, and the cluster's records in it.
 //!
-//! Invariant: a record is a JSON value under [`PREFIX`], and never holds a key or a token.
+//! Invariant: a record is a JSON value under [`PREFIX`], and never holds a readable key or token.
 
 use std::io;
 use std::net::SocketAddr;

@@ -6,21 +6,23 @@
 use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::{ArgMatches, Args};
 use system::confirm::ConfirmFlags;
 use system::help;
 use system::service::Unit;
 
 use super::banner::Banner;
-use super::config_file::GivenSettings;
+use super::config_file::{GivenSettings, ReceivedSettings};
 use super::flags::SetupFlags;
 use super::folder::{FolderLock, LocalServer, ServerFolder, ServerPhase, ServerState};
 use super::keys::Keyring;
 use super::maintenance::{PreparedFolder, adopt, wait_until_resumed, workspace};
 use super::parts::ServerParts;
+use super::prepared::PreparedKeys;
 use super::probe::ServerPorts;
 use super::process;
+use super::rollout::trial;
 
 #[derive(Debug, Args)]
 pub(crate) struct InitCommand {
@@ -28,6 +30,9 @@ pub(crate) struct InitCommand {
     #[arg(long, value_name = "ROOT", num_args = 0..=1, require_equals = true)]
     #[arg(default_missing_value = "/", required_if_eq("dry_run", "true"))]
     adopt: Option<PathBuf>,
+    /// Use the keys, and accept the tokens, that `engram cluster prepare` has created
+    #[arg(long, value_name = "FILE", conflicts_with = "adopt")]
+    keys: Option<PathBuf>,
     #[command(flatten)]
     confirm: ConfirmFlags,
     #[command(flatten)]
@@ -37,8 +42,13 @@ pub(crate) struct InitCommand {
 impl InitCommand {
     pub(crate) async fn run(self, folder: ServerFolder, matches: &ArgMatches) -> Result<()> {
         let given = GivenSettings::new(&self.setup, matches)?;
+        let keys = self.keys.map(|it| PreparedKeys::read_for(&folder, &it)).transpose()?.flatten();
+        if let Some(local) = find_running(&folder, &given)? {
+            return report_unchanged(&local).await;
+        }
         let mut launch = ServerLaunch::new(&folder, self.setup.foreground)?;
-        launch.banner.invites = true;
+        // The output of an unattended setup ends up in logs.
+        launch.banner.invites = !matches.contains_id("keys");
         if let Some(local) = launch.find_existing(&given)? {
             return launch.start_existing(local, self.confirm).await;
         }
@@ -52,10 +62,42 @@ impl InitCommand {
         let flags = given.read()?;
         let (server, cluster) = (flags.new_server()?, flags.new_cluster()?);
         launch.ports = Some(ServerPorts::open(&server)?);
-        let state = ServerState::new(ServerPhase::Creating, server, cluster, given);
-        let local = launch.discard_on_error(launch.create(state, &Keyring::generate()?))?;
+        let mut state = ServerState::new(ServerPhase::Creating, server, cluster, given);
+        state.prepared_tokens = keys.as_ref().map(|it| it.tokens.clone()).unwrap_or_default();
+        let keyring = keys.map_or_else(Keyring::generate, |it| Ok(it.keyring))?;
+        let local = launch.discard_on_error(launch.create(state, &keyring))?;
         launch.start(local).await
     }
+}
+
+/// Returns the folder's server if it runs. *Errors*: it was set up with other flags.
+pub(crate) fn find_running(
+    folder: &ServerFolder,
+    given: &GivenSettings,
+) -> Result<Option<LocalServer>> {
+    if !workspace::is_locked(&folder.0) {
+        return Ok(None);
+    }
+    let Some(local) = folder.find_server()?.filter(|_| folder.has_member()) else {
+        return Ok(None);
+    };
+    let mut stored = local.state.given.flags.clone();
+    // `recover --address` may have stored this flag.
+    stored.retain(|name, _| name != "address" || given.flags.contains_key(name));
+    ensure!(
+        stored == given.flags && local.state.given.config == given.config,
+        "the server in {folder} is already running with other flags: stop it and repeat this \
+         command, or use `engram cluster settings apply`"
+    );
+    Ok(Some(local))
+}
+
+/// Ends a repeated `init` or `join` once the running server is ready.
+pub(crate) async fn report_unchanged(local: &LocalServer) -> Result<()> {
+    let banner = Banner { began: Instant::now(), invites: false };
+    wait_until_resumed(local).await?;
+    banner.print(local, "The server was already running. Nothing was changed.").await;
+    Ok(())
 }
 
 /// Starts or awaits the server after a recovery, restore or adoption, unless that was a dry run.
@@ -84,6 +126,8 @@ pub(crate) async fn start_prepared(
 pub(crate) struct ServerLaunch {
     folder: ServerFolder,
     lock: FolderLock,
+    /// The settings that the previous run has left for a trial. Only `run` uses them.
+    trial: Option<ReceivedSettings>,
     foreground: bool,
     /// Whether the command may have a token in its arguments or its environment. The server then
     /// runs as `engram cluster run`, which has neither.
@@ -99,6 +143,7 @@ impl ServerLaunch {
         Ok(Self {
             folder: folder.clone(),
             lock: workspace::lock_folder(folder)?,
+            trial: trial::take(folder)?,
             foreground,
             may_have_token: false,
             banner,
@@ -123,8 +168,14 @@ impl ServerLaunch {
         for flag in local.state.given.list_dropped(given) {
             help::print_error(&format!("--{flag} was given before, and no longer applies"));
         }
-        local.state.given =
-            GivenSettings { inherited: local.state.given.inherited, ..given.clone() };
+        local.state.given.flags.clone_from(&given.flags);
+        local.state.given.config.clone_from(&given.config);
+        for name in local.state.given.resolve()?.ignored.0.keys() {
+            help::print_error(&format!(
+                "this server's {name} is ignored, because the cluster's setting was changed later; \
+                 it applies after a start without it"
+            ));
+        }
         Ok(Some(local))
     }
 
@@ -157,13 +208,37 @@ impl ServerLaunch {
         created.inspect_err(|_| drop(self.folder.discard_setup()))
     }
 
+    /// Runs the folder's server in this process, with the settings of a trial if there is one.
+    pub(crate) async fn resume(mut self) -> Result<()> {
+        let mut local = self.folder.read_server()?;
+        let Some(new) = self.trial.take().filter(|it| *it != local.state.given.received) else {
+            return self.start(local).await;
+        };
+        let earlier = std::mem::replace(&mut local.state.given.received, new);
+        let folder = self.folder.clone();
+        let outcome = self.launch(local, Some(&earlier)).await;
+        outcome.map_err(|error| trial::revert(&folder, &earlier, error))
+    }
+
     /// Saves the server's settings if they are valid, and runs it until it is stopped, or leaves
     /// that to the packaged unit.
-    pub(crate) async fn start(self, mut local: LocalServer) -> Result<()> {
+    pub(crate) async fn start(self, local: LocalServer) -> Result<()> {
+        self.launch(local, None).await
+    }
+
+    /// In a trial, the `earlier` settings stay saved.
+    async fn launch(
+        self,
+        mut local: LocalServer,
+        earlier: Option<&ReceivedSettings>,
+    ) -> Result<()> {
         process::check_phase(&local)?;
         let parts = ServerParts::read(&mut local)?;
         let ports = self.ports.map_or_else(|| ServerPorts::open(&local.state.server), Ok)?;
-        local.save()?;
+        let mut saved = local.clone();
+        saved.state.given.received = earlier.unwrap_or(&local.state.given.received).clone();
+        saved.save()?;
+        parts.settings.received.remove_other_files(&self.folder.pki().policy_files());
         if !self.foreground && Unit::CLUSTER.is_usable(&self.folder.0) {
             drop((parts, ports, self.lock));
             // The cluster may need the vote of a joined server, so its unit keeps trying.
@@ -180,6 +255,6 @@ impl ServerLaunch {
         // The lock ends with the process, because tasks keep the database open after `run`. When
         // RocksDB closes, it deletes unknown files at its path, which would be those of a restore.
         std::mem::forget(self.lock);
-        process::run(local, parts, ports.into_api_port(), self.banner).await
+        process::run(local, parts, ports.into_api_port(), self.banner, earlier.is_some()).await
     }
 }

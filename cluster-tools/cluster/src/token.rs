@@ -22,6 +22,8 @@ use super::records::{PREFIX, StoreClient};
 pub(crate) const RECORDS: &str = "tokens/";
 /// The prefix of the keys that hold the join tokens of workers.
 pub(crate) const NODE_TOKENS: &str = "/registry/secrets/kube-system/bootstrap-token-";
+/// The lifetime of the tokens that `init` prints or accepts.
+pub(crate) const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 const ADVICE: &str = "run `engram cluster token server` on a server, and copy the whole line";
 /// How long the record of an expired token is kept, so that a join can be told the cause.
 const EXPIRED_KEPT_S: i64 = 7 * 24 * 3600;
@@ -56,6 +58,20 @@ impl TokenCommand {
 pub(crate) struct ServerToken {
     pub(crate) secret: String,
     pub(crate) ca_digest: String,
+}
+
+impl ServerToken {
+    pub(crate) fn generate(keyring: &Keyring) -> Result<Self> {
+        let digest = keyring.peer_ca_digests()?.into_iter().next();
+        let secret = format!("{:032x}", rand::random::<u128>());
+        Ok(Self { secret, ca_digest: digest.context("the keyring has no peer CA")? })
+    }
+}
+
+impl std::fmt::Display for ServerToken {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "server.{}.{}", self.secret, self.ca_digest)
+    }
 }
 
 impl FromStr for ServerToken {
@@ -93,14 +109,16 @@ pub(crate) async fn create(local: &LocalServer, role: TokenRole, ttl: Duration) 
         admin.prepare_for_servers().await?;
         return Ok(admin.invite(ttl).await?.to_string());
     }
-    let digests = Keyring::load(&local.folder.0)?.peer_ca_digests()?;
-    let ca_digest = digests.first().context("the keyring has no peer CA")?;
-    let (secret, ttl_s) =
-        (format!("{:032x}", rand::random::<u128>()), i64::try_from(ttl.as_secs())?);
+    let token = ServerToken::generate(&Keyring::load(&local.folder.0)?)?;
+    accept(&store, &token.secret, ttl).await.map(|()| token.to_string())
+}
+
+/// Lets servers join with this secret.
+pub(crate) async fn accept(store: &StoreClient, secret: &str, ttl: Duration) -> Result<()> {
+    let ttl_s = i64::try_from(ttl.as_secs())?;
     let record = TokenRecord { expires_at_s: Timestamp::now().as_second() + ttl_s };
-    let stored = store.put_leased(&record_name(&secret), &record, ttl_s + EXPIRED_KEPT_S).await;
-    stored.context("cannot store the token")?;
-    Ok(format!("server.{secret}.{ca_digest}"))
+    let stored = store.put_leased(&record_name(secret), &record, ttl_s + EXPIRED_KEPT_S).await;
+    stored.context("cannot store the token")
 }
 
 /// Rejects the secret of a token that is unknown or has expired.

@@ -65,6 +65,8 @@ pub struct MemberProcess {
     pub contacts_folder: Option<PathBuf>,
     /// The keys that the backup archives include.
     pub cluster_keys: Option<server::ReadClusterKeys>,
+    /// The source of the console's findings, in place of the checks of a plain store.
+    pub examine: Option<server::Examine>,
     /// Receives the progress of an automatic repair.
     pub repair_progress: tokio::sync::watch::Sender<server::RepairProgress>,
 }
@@ -194,6 +196,7 @@ impl MemberProcess {
         signals: &mut ShutdownSignals,
         began: Instant,
     ) -> Result<&'static str> {
+        server::enable_overview(member, self.examine.unwrap_or(cluster_tools::ctl::examine));
         if let Some(sidecar) = &mut self.sidecar {
             sidecar.attach(member);
         }
@@ -347,7 +350,6 @@ async fn start(
         publisher_wrapper: None,
     };
     let member = Member::start(config.clone(), parts).await.context("cannot start the member")?;
-    server::enable_overview(&member, cluster_tools::ctl::examine);
     if let Some(file) = audit_log {
         member.start_audit_log(file);
     }

@@ -13,6 +13,7 @@ use super::containers;
 use super::files::KUBECONFIG;
 use super::host::NodeHost;
 use super::network::NetworkKeeper;
+use super::parts::BuiltInPart;
 use super::routes::ClusterRanges;
 use super::supervisor::ProgramControl;
 
@@ -44,12 +45,14 @@ impl<'a> NodeAgent<'a> {
         let ranges = ClusterRanges { pods: api.pod_ranges().await?, services };
         let watch = NodeWatch::start(&api);
         let volumes = Path::new(&host.data_dir).join("volumes");
-        tokio::spawn(folders::serve_node(
-            api.0.clone(),
-            host.name.clone(),
-            volumes,
-            watch.shutdown(),
-        ));
+        if host.runs(BuiltInPart::LocalVolumes) {
+            tokio::spawn(folders::serve_node(
+                api.0.clone(),
+                host.name.clone(),
+                volumes,
+                watch.shutdown(),
+            ));
+        }
         Ok(Self { host, api, watch, ranges, network: NetworkKeeper::default() })
     }
 
@@ -104,6 +107,15 @@ impl<'a> NodeAgent<'a> {
         if let Err(error) = containers::ensure_pause_image(self.host).await {
             self.warn("PauseImageMissing", format!("{error:#}"));
         }
+        if let Err(error) = containers::pin_loaded_images(&[]).await {
+            tracing::warn!(error = format!("{error:#}"), "cannot pin the loaded images yet");
+        }
+        if let Ok(Some((list, _))) = self.api.cluster_info().await
+            && list.disabled != self.host.cluster().disabled
+        {
+            let text = "the cluster's setting `disable` has changed: stop and start this node";
+            self.warn("PartsChanged", text.to_owned());
+        }
         let own = self.host.address;
         if let Some(other) = self.own_node().and_then(|it| it.address).filter(|it| *it != own) {
             let text = format!("the machines at {own} and {other} both use this name: stop one");
@@ -124,6 +136,6 @@ pub(super) async fn last_ready_time(host: &NodeHost) -> Option<i64> {
     api.node(&host.name).await.ok()??.ready_at
 }
 
-async fn node_api(host: &NodeHost) -> Result<ClusterApi> {
+pub(super) async fn node_api(host: &NodeHost) -> Result<ClusterApi> {
     Ok(ClusterApi::open(Path::new(&host.path(KUBECONFIG)), None).await?)
 }

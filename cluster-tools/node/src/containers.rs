@@ -1,8 +1,7 @@
-//! Manages the node's containerd through `ctr`: loads images and stops all containers.
+//! Manages the node's containerd through `ctr`: loads and pins images, and lists containers.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use credentials::digest::sha256_hex;
@@ -20,14 +19,11 @@ use super::versions::Version;
 pub(super) const SOCKET: &str = "/run/engram/containerd.sock";
 /// The pause image, whose process holds the namespaces of a pod.
 pub(super) const PAUSE_IMAGE: &str = "localhost/engram-pause:1";
-/// The signals that stop containers when the node stops, each with the time to wait after it.
-const SIGNALS: [(Signal, Duration); 2] =
-    [(Signal::TERM, Duration::from_secs(10)), (Signal::KILL, Duration::from_secs(30))];
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+const PINNED_LABEL: &str = "io.cri-containerd.pinned=pinned";
 /// The file system type that `statfs` reports for overlayfs (`OVERLAYFS_SUPER_MAGIC`).
 const OVERLAYFS_MAGIC: i128 = 0x794c_7630;
 
-async fn ctr(args: &[&str]) -> Result<String> {
+pub(super) async fn ctr(args: &[&str]) -> Result<String> {
     programs::run(&[&["ctr", "--address", SOCKET, "--namespace", "k8s.io"], args].concat(), "")
         .await
 }
@@ -75,11 +71,33 @@ async fn import(archive: &str, data_dir: &str) -> Result<String> {
         args.push("--local");
     }
     args.push(archive);
-    ctr(&args).await
+    let output = ctr(&args).await?;
+    pin_loaded_images(&Vec::from_iter(output.split_whitespace())).await.map(|()| output)
+}
+
+/// Protects the images that cannot be pulled again from the kubelet, and those that are `named`.
+pub(super) async fn pin_loaded_images(named: &[&str]) -> Result<()> {
+    for name in select_unpinned(&ctr(&["images", "list"]).await?, named) {
+        let labelled = ctr(&["images", "label", name, PINNED_LABEL]).await;
+        labelled.with_context(|| format!("cannot pin the image {name}"))?;
+    }
+    Ok(())
+}
+
+/// Selects names from the output of `ctr images list`. Only a pull adds a name with a digest.
+fn select_unpinned<'a>(table: &'a str, named: &[&str]) -> Vec<&'a str> {
+    let select = |row: &'a str| {
+        let mut cells = row.split_whitespace();
+        let name = cells.next()?;
+        let is_pulled = table.contains(&format!("@{} ", cells.nth(1)?));
+        // A pin on an image's ID would remain when a newer image takes its name.
+        (!name.starts_with("sha256:") && (!is_pulled || named.contains(&name))).then_some(name)
+    };
+    table.lines().skip(1).filter(|row| !row.contains(PINNED_LABEL)).filter_map(select).collect()
 }
 
 /// Builds the pause image if it is missing, from the machine's statically linked catatonit, so that
-/// no registry is needed. The kubelet removes the image when the disk is full.
+/// no registry is needed. Without pins, the kubelet removes the image when the disk is full.
 pub(super) async fn ensure_pause_image(host: &NodeHost) -> Result<()> {
     if ctr(&["images", "list", "--quiet"]).await?.lines().any(|name| name == PAUSE_IMAGE) {
         return Ok(());
@@ -120,37 +138,18 @@ pub(super) fn kill_idle_shims() {
     }
 }
 
-/// Stops all containers. containerd then removes their mounts and their shims.
-pub(super) async fn stop_all() -> Result<()> {
-    for (signal, grace_period) in SIGNALS {
-        let (deadline, mut signalled) = (Instant::now() + grace_period, Vec::new());
-        while Instant::now() < deadline {
-            let table = ctr(&["tasks", "list"]).await?;
-            if table.lines().count() <= 1 {
-                return Ok(());
-            }
-            for pid in list_running(&table) {
-                if !signalled.contains(&pid) {
-                    send_signal(pid, signal);
-                    signalled.push(pid);
-                }
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-    bail!("some containers did not stop")
-}
-
 /// Asks the running containers to exit, after which the kubelet creates their pods again.
 pub(super) async fn restart_all() -> Result<()> {
-    list_running(&ctr(&["tasks", "list"]).await?).for_each(|pid| send_signal(pid, Signal::TERM));
+    list_running(&ctr(&["tasks", "list"]).await?)
+        .for_each(|(_, pid)| send_signal(pid, Signal::TERM));
     Ok(())
 }
 
-/// Returns the process IDs in the output of `ctr tasks list`.
-fn list_running(table: &str) -> impl Iterator<Item = u32> {
+/// Returns the IDs and the processes in the output of `ctr tasks list`.
+pub(super) fn list_running(table: &str) -> impl Iterator<Item = (&str, u32)> {
     let rows = table.lines().filter(|row| !row.contains("STOPPED"));
-    rows.filter_map(|row| row.split_whitespace().nth(1)?.parse().ok())
+    rows.map(str::split_whitespace)
+        .filter_map(|mut row| Some((row.next()?, row.next()?.parse().ok()?)))
 }
 
 /// Returns the containerd snapshotter for storing image layers. Overlay mounts cannot be nested, so
@@ -159,5 +158,20 @@ pub(super) fn snapshotter(data_dir: &str) -> &'static str {
     match rustix::fs::statfs(data_dir).is_ok_and(|it| i128::from(it.f_type) == OVERLAYFS_MAGIC) {
         true => "native",
         false => "overlayfs",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_images_that_were_not_pulled_are_pinned() {
+        let table = format!(
+            "REF TYPE DIGEST\nloaded:1 t sha256:a -\nsha256:1 t sha256:a -\npulled:1 t sha256:b -\n\
+             pulled@sha256:b t sha256:b -\ndone:1 t sha256:c {PINNED_LABEL}"
+        );
+        assert_eq!(select_unpinned(&table, &[]), ["loaded:1"]);
+        assert_eq!(select_unpinned(&table, &["pulled:1"]), ["loaded:1", "pulled:1"]);
     }
 }

@@ -18,11 +18,12 @@ use system::help;
 use tokio_util::sync::CancellationToken;
 
 use super::certificates::{self, CertificateFault};
-use super::files::{DIRECT_KUBECONFIG, has_joined};
+use super::files::{DIRECT_KUBECONFIG, PROFILE_FILE, has_joined};
 use super::flags::HostFlags;
-use super::host::{self, NodeHost};
+use super::host::{self, ClusterProfile, NodeHost};
 use super::link::{ClusterLink, KnownServers};
-use super::versions;
+use super::parts::BuiltInPart;
+use super::{cluster_objects, dns, versions, worker};
 
 /// The time within which the controllers notice a dead node, even after their own failover.
 const NODE_GRACE_PERIOD: Duration = Duration::from_secs(90);
@@ -47,8 +48,13 @@ type Identity<'a> = (&'a str, Ipv4Addr);
 
 impl Enrolment {
     /// Checks the token, the clock and the name of a worker that has to join, before anything on
-    /// the machine is changed.
-    pub(super) async fn check(&self, data_dir: &Path, flags: &HostFlags) -> Result<()> {
+    /// the machine is changed. The cluster has the time `wait` to start and to accept the token.
+    pub(super) async fn check(
+        &self,
+        data_dir: &Path,
+        flags: &HostFlags,
+        wait: Option<Duration>,
+    ) -> Result<()> {
         let (Self::Worker(server, token), Some(fault)) = (self, CertificateFault::find(data_dir))
         else {
             return Ok(());
@@ -62,8 +68,22 @@ impl Enrolment {
                 data_dir.display()
             ),
         };
-        let (_, api) = discover(server, token, fault.as_ref()).await?;
-        let (name, address) = host::identify(data_dir, flags)?;
+        let began = Instant::now();
+        let mut reported = String::new();
+        let api = loop {
+            let error = match discover(server, token, fault.as_ref()).await {
+                Err(error) if Some(began.elapsed()) < wait => format!("waiting: {error:#}"),
+                found => break found?.1,
+            };
+            if error != reported {
+                help::print_error(&error);
+                reported = error;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        };
+        let mut flags = flags.clone();
+        worker::choose_address(data_dir, Some(server), &mut flags).await;
+        let (name, address) = host::identify(data_dir, &flags)?;
         check_joining_name(&api, (&name, address), fault.is_some()).await?;
         versions::check_skew(&api).await
     }
@@ -87,6 +107,9 @@ impl Enrolment {
             admin.prepare().await.context("cannot prepare the cluster for nodes")?;
             admin.publish_pod_ranges(pod_ranges).await?;
             let own = OwnNode { name: host.name.clone(), address: host.address.into() };
+            cluster_objects::update_objects(&admin.api).await;
+            let maintaining = cluster_objects::maintain_objects(admin.api.clone(), || true);
+            tokio::spawn(shutdown.clone().run_until_cancelled_owned(maintaining));
             admin.start_approvers(Some(own), None, shutdown);
         }
         let mut reported_at = Instant::now();
@@ -171,8 +194,22 @@ impl Enrolment {
             help::print_error(&skew.to_string());
             drop(api.warn(&host.name, "VersionSkew", &skew.to_string()).await);
         }
+        let profile = read_profile(&api).await?;
+        host.cluster.get_or_init(|| profile);
         Ok(link)
     }
+}
+
+async fn read_profile(api: &ClusterApi) -> Result<ClusterProfile, JoinError> {
+    if let Ok(running) = serde_json::from_slice(&std::fs::read(PROFILE_FILE).unwrap_or_default()) {
+        return Ok(running);
+    }
+    let Some((list, _)) = api.cluster_info().await? else { return Ok(ClusterProfile::default()) };
+    let dns_address = match BuiltInPart::Dns.is_in(&list.disabled) {
+        true => dns::usual_address(&api.service_ranges().await?),
+        false => None,
+    };
+    Ok(ClusterProfile { has_servers: true, disabled: list.disabled, dns_address })
 }
 
 /// Verifies the cluster, and returns it with a client that uses the token. `fault` is the reason

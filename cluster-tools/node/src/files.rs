@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 
 /// The file that records the data directory of the node whose containers may be running.
 pub(super) const OWNER_FILE: &str = "/run/engram/data-dir";
+/// The file with the settings of the running worker, once it is ready.
+pub(super) const READY_FILE: &str = "/run/engram/ready";
+/// The file with the parts that the running pods use, which a restart must not change.
+pub(super) const PROFILE_FILE: &str = "/run/engram/profile";
 /// The links to the node's client and serving certificates, which the kubelet renews.
 pub(super) const CLIENT_CERTIFICATE: &str = "pki/kubelet-client-current.pem";
 pub(super) const SERVING_CERTIFICATE: &str = "pki/kubelet-server-current.pem";

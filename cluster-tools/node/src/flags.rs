@@ -10,6 +10,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use controllers::joining::OwnNode;
 use go_text::duration;
+use serde::Serialize;
 use system::exec::JOIN_TOKEN_VARIABLE;
 
 use super::programs;
@@ -29,6 +30,10 @@ pub struct NodeCommand {
     /// The join token that `engram node token` printed; needed only for the first start
     #[arg(long, env = JOIN_TOKEN_VARIABLE, hide_env_values = true)]
     pub(super) token: Option<String>,
+    /// Keep trying to join for this long, for a cluster whose machines are still booting
+    #[arg(long, value_name = "DURATION", requires = "join")]
+    #[arg(value_parser = duration::parse_unsigned)]
+    pub(super) wait: Option<Duration>,
     /// An administrator's kubeconfig; prepares that cluster for nodes and joins it as the first
     /// node
     #[arg(long, value_name = "FILE", conflicts_with = "join")]
@@ -70,13 +75,13 @@ pub(super) enum NodeAction {
 // The flags that `engram node` shares with `engram dev --containers`. This is not a doc comment,
 // because clap would use it in place of each command's description.
 #[expect(missing_docs, reason = "clap would print a doc comment")]
-#[derive(Debug, Clone, Default, PartialEq, Args)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Args)]
 pub struct HostFlags {
     /// The node's name [default: the name from its last start, or the host name]
     #[arg(long, value_name = "NAME", value_parser = parse_node_name)]
     pub(super) node_name: Option<String>,
     /// The IPv4 address at which other nodes reach this node, optionally followed by an IPv6
-    /// address [default: the IPv4 address of the default route]
+    /// address [default: the IPv4 address that reaches the servers]
     #[arg(long, value_name = "IP[,IP]", value_parser = parse_node_addresses)]
     pub(super) node_ip: Option<NodeAddresses>,
     /// Use VXLAN also to nodes on the same subnet, for networks that drop pod addresses
@@ -150,7 +155,7 @@ impl HostFlags {
 }
 
 /// The value of `--node-ip`.
-#[derive(Debug, Clone, Copy, PartialEq)]
+#[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 pub(super) struct NodeAddresses {
     pub(super) v4: Ipv4Addr,
     pub(super) v6: Option<Ipv6Addr>,

@@ -5,13 +5,15 @@ use std::io::Write as _;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use system::{RUN_FOLDER, machine};
 
 use super::cgroups::CgroupDriver;
-use super::files::{OWNER_FILE, has_joined};
+use super::files::{OWNER_FILE, READY_FILE, has_joined};
 use super::flags::{self, HostFlags, NodeAddresses};
+use super::parts::BuiltInPart;
 use super::prerequisites;
 
 const PID_FILE: &str = "/run/engram/node.pid";
@@ -31,7 +33,19 @@ pub struct NodeHost {
     pub(super) data_dir: String,
     pub(super) flags: HostFlags,
     pub(super) cgroup_driver: CgroupDriver,
+    /// Set when the node first reaches its cluster.
+    pub(super) cluster: OnceLock<ClusterProfile>,
     _lock: File,
+}
+
+/// The facts about a cluster that a node reads once, at its start.
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
+pub(super) struct ClusterProfile {
+    /// Whether it is an `engram cluster`.
+    pub(super) has_servers: bool,
+    pub(super) disabled: Vec<String>,
+    /// The address of the DNS add-on, if the built-in resolver is turned off.
+    pub(super) dns_address: Option<IpAddr>,
 }
 
 impl NodeHost {
@@ -42,16 +56,34 @@ impl NodeHost {
         prerequisites::check(&flags)?;
         let lock = lock()?;
         let address = resolve_address(flags.node_ip)?;
-        for (port, program) in PORTS {
+        // A running pod that replaces kube-proxy may have its port.
+        let has_pods = Path::new(OWNER_FILE).exists();
+        for (port, program) in PORTS.into_iter().filter(|it| it.1 == "kubelet" || !has_pods) {
             TcpListener::bind((address, port))
                 .with_context(|| format!("the port {port} is not free for the {program}"))?;
         }
         let data_dir = checked_data_dir(data_dir)?;
         let name = resolve_name(&data_dir, flags.node_name.as_deref())?;
         let cgroup_driver = CgroupDriver::choose(&data_dir, &flags);
-        let host = Self { name, address, data_dir, flags, cgroup_driver, _lock: lock };
+        let host = Self {
+            name,
+            address,
+            data_dir,
+            flags,
+            cgroup_driver,
+            cluster: OnceLock::new(),
+            _lock: lock,
+        };
         create_private_directory(Path::new(&host.path("logs")))?;
         Ok(host)
+    }
+
+    pub(super) fn cluster(&self) -> ClusterProfile {
+        self.cluster.get().cloned().unwrap_or_default()
+    }
+
+    pub(super) fn runs(&self, part: BuiltInPart) -> bool {
+        !part.is_in(&self.cluster().disabled)
     }
 
     /// Returns the path of a file in the node's directory.
@@ -74,6 +106,11 @@ pub(super) fn identify(data_dir: &Path, flags: &HostFlags) -> Result<(String, Ip
     Ok((name, resolve_address(flags.node_ip)?))
 }
 
+/// Returns whether a node runs on this machine.
+pub(super) fn is_claimed() -> bool {
+    File::open(PID_FILE).is_ok_and(|file| file.try_lock_shared().is_err())
+}
+
 fn lock() -> Result<File> {
     // Containers with user namespaces must be able to traverse the run directory.
     let created = DirBuilder::new().recursive(true).mode(0o711).create(RUN_FOLDER);
@@ -83,6 +120,8 @@ fn lock() -> Result<File> {
         let pid = fs::read_to_string(PID_FILE).unwrap_or_default();
         bail!("a node is already running on this machine, as process {}", pid.trim());
     }
+    // The file is usually missing.
+    drop(fs::remove_file(READY_FILE));
     file.set_len(0)?;
     writeln!(file, "{}", std::process::id())?;
     Ok(file)

@@ -8,8 +8,10 @@
 mod agent;
 mod certificates;
 mod cgroups;
+mod cluster_objects;
 mod configuration;
 mod containers;
+mod dns;
 mod enrolment;
 mod files;
 mod firewall;
@@ -21,17 +23,21 @@ mod lifecycle;
 mod link;
 mod mounts;
 mod network;
+mod parts;
 mod prerequisites;
 mod programs;
 pub mod ranges;
 mod routes;
 mod runtime;
+mod shutdown;
 mod storage_class;
 mod supervisor;
 mod unit;
 mod versions;
+mod worker;
 
 use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
@@ -43,9 +49,13 @@ use server::config::LogFormat;
 use server::version::ENGRAM_VERSION;
 use system::help;
 use system::logging;
+use system::service::Unit;
 use system::signals::ShutdownSignals;
 use system::{exec, notify};
 
+pub use cluster_objects::{
+    POLICY_WARNING, lacks_policy_enforcer, maintain_objects, update_objects,
+};
 pub use enrolment::Enrolment;
 use flags::NodeAction;
 pub use flags::{HostFlags, NodeCommand, parse_node_name};
@@ -53,6 +63,7 @@ pub use host::NodeHost;
 pub use lifecycle::{NodeTask, stop_leftover_pods};
 pub use mounts::ensure_unmounted;
 pub use network::route_to_pods;
+pub use parts::BuiltInPart;
 pub use storage_class::create_storage_class;
 
 /// Runs a node until Ctrl-C, or runs one of the subcommands.
@@ -75,8 +86,19 @@ pub fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 async fn execute(command: NodeCommand, args: &[OsString]) -> Result<()> {
+    let has_unit = unit::is_wanted(&command, args);
+    let folder = if has_unit { Path::new(Unit::NODE.data_dir) } else { &command.data_dir };
+    if let Some(server) = &command.join
+        && let Some(name) = worker::find_running(folder, server, &command.host).await
+    {
+        help::print_stdout(&format!(
+            "engram {ENGRAM_VERSION}  node \"{name}\", ready in 0 ms\n\n\
+             The node was already running. Nothing was changed.\n"
+        ));
+        return Ok(());
+    }
     let output = match &command.action {
-        None if unit::is_wanted(&command, args) => unit::join(command, args).await?,
+        None if has_unit => unit::join(command, args).await?,
         None => {
             hide_token(&command, args)?;
             return serve(command).await;
@@ -114,14 +136,21 @@ async fn serve(command: NodeCommand) -> Result<()> {
         Some(path) => {
             Enrolment::Administrator(path, command.pod_range.map(|it| it.0).unwrap_or_default())
         }
-        None => Enrolment::Worker(command.join, token),
+        None => Enrolment::Worker(command.join.clone(), token),
     };
-    enrolment.check(&command.data_dir, &command.host).await?;
-    let host = Arc::new(NodeHost::claim(&command.data_dir, command.host)?);
+    enrolment.check(&command.data_dir, &command.host, command.wait).await?;
+    let mut flags = command.host.clone();
+    let chosen =
+        worker::choose_address(&command.data_dir, command.join.as_deref(), &mut flags).await;
+    let host = Arc::new(NodeHost::claim(&command.data_dir, flags)?);
+    chosen.map(|it| host.write(worker::ADDRESS_FILE, &it.to_string())).transpose()?;
     logging::start("info", LogFormat::Json, &[host.path("logs/engram.log")])?;
     let mut signals = ShutdownSignals::with_restart().context("cannot listen for signals")?;
     let mut node = NodeTask::start(Arc::clone(&host), enrolment);
     if signals.run_until_signal(node.ready()).await?.is_some() {
+        if let Err(error) = worker::mark_ready(&host, &command.host) {
+            tracing::warn!(%error, "a repeated join will not recognize this node");
+        }
         help::print_stdout(&format!(
             "engram {ENGRAM_VERSION}  node \"{}\" at {}, ready in {} ms\n\n  Logs        {}\n\n\
              Ctrl-C stops it and its pods.\n",

@@ -1,8 +1,8 @@
 //! Starts and stops a node.
 //!
-//! Order of the start: client certificate, balancer, bridge, containerd, kubelet and CoreDNS; then
+//! Order of the start: client certificate, balancer, bridge, containerd and the kubelet; then
 //! the network and kube-proxy, once the node has a pod range. Order of the shutdown: the kubelet
-//! first, because it would restart containers; containerd after its containers.
+//! first, because it would restart containers; containerd and CoreDNS after the containers.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 use system::{help, service, signals};
-use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::agent::{NodeAgent, last_ready_time};
+use super::agent::{NodeAgent, last_ready_time, node_api};
 use super::enrolment::{Enrolment, PROGRESS_INTERVAL};
-use super::files::{OWNER_FILE, SERVING_CERTIFICATE};
+use super::files::{OWNER_FILE, PROFILE_FILE, SERVING_CERTIFICATE};
 use super::flags::HostFlags;
 use super::host::{NodeHost, write_private};
-use super::interfaces::DNS_ADDRESS;
+use super::parts::BuiltInPart;
+use super::runtime::ADDITIONS_FOLDER;
 use super::supervisor::Supervisor;
-use super::{configuration, containers, firewall, kubelet_folder, mounts, network};
+use super::{configuration, containers, dns, firewall, kubelet_folder, mounts, network, shutdown};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const RUNTIME_START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -70,7 +70,11 @@ async fn run(
     shutdown: CancellationToken,
 ) -> Result<()> {
     let enrolling = shutdown.run_until_cancelled(enrolment.complete(&host, shutdown.clone()));
-    let Some(link) = Box::pin(enrolling).await.transpose()? else {
+    let enrolled = tokio::select! {
+        enrolled = Box::pin(enrolling) => enrolled,
+        never = Box::pin(dns::serve_adopted_pods(&host)) => match never {},
+    };
+    let Some(link) = enrolled.transpose()? else {
         let has_pods = has_leftover_pods(Path::new(&host.data_dir));
         return if has_pods { clear_leftovers(&host).await } else { Ok(()) };
     };
@@ -80,6 +84,10 @@ async fn run(
     let (sender, mut exits) = mpsc::channel(EXITS_MAX);
     let (mut runtime, mut clients) = (Supervisor::new(sender.clone()), Supervisor::new(sender));
     let linking = Box::pin(link.maintain(clients.control.clone()));
+    let resolving = async {
+        write_private(OWNER_FILE, &host.data_dir)?;
+        anyhow::Ok(dns::Resolver::new(&host, node_api(&host).await?).run().await)
+    };
     let running = async {
         let agent = tokio::select! {
             agent = start(&host, &mut runtime, &mut clients) => agent?,
@@ -92,6 +100,7 @@ async fn run(
     let outcome = tokio::select! {
         outcome = Box::pin(running) => outcome,
         Err(error) = linking => Err(error),
+        Err(error) = Box::pin(resolving), if host.runs(BuiltInPart::Dns) => Err(error),
         () = shutdown.cancelled() => Ok(()),
     };
     let has_containers = had_containers || !clients.is_empty();
@@ -101,6 +110,14 @@ async fn run(
     if signals::is_restarting() || is_retried {
         runtime.stop().await;
         return outcome;
+    }
+    if has_containers && host.cluster().has_servers {
+        shutdown::report(&host).await;
+    }
+    // The operator's additions may have kept containerd from starting.
+    if had_containers && !containers::is_listening().await {
+        runtime.stop().await;
+        return outcome.and(clear_leftovers(&host).await);
     }
     outcome.and(clear_machine(&host, runtime, has_containers).await)
 }
@@ -129,7 +146,7 @@ fn has_leftover_pods(data_dir: &Path) -> bool {
 async fn clear_leftovers(host: &NodeHost) -> Result<()> {
     let (sender, exits) = mpsc::channel(EXITS_MAX);
     let mut runtime = Supervisor::new(sender);
-    runtime.start(host, super::runtime::configure(host).await?);
+    runtime.start(host, super::runtime::configure(host, None).await?);
     let deadline = Instant::now() + RUNTIME_START_TIMEOUT;
     while exits.is_empty() && Instant::now() < deadline && !containers::is_listening().await {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -138,12 +155,13 @@ async fn clear_leftovers(host: &NodeHost) -> Result<()> {
 }
 
 async fn clear_machine(host: &NodeHost, runtime: Supervisor, has_containers: bool) -> Result<()> {
-    let mut cleared = if has_containers { containers::stop_all().await } else { Ok(()) };
+    let mut cleared = if has_containers { shutdown::stop_containers().await } else { Ok(()) };
     runtime.stop().await;
+    let resolver = dns::remove().await;
     if cleared.is_ok() {
         cleared = mounts::clear(host).await;
     }
-    cleared.and(network::remove(host).await).context("the node did not stop cleanly")
+    cleared.and(resolver).and(network::remove(host).await).context("the node did not stop cleanly")
 }
 
 async fn start<'a>(
@@ -153,26 +171,32 @@ async fn start<'a>(
 ) -> Result<NodeAgent<'a>> {
     let mut progress = StartProgress { host, last_report: Instant::now() };
     write_private(OWNER_FILE, &host.data_dir)?;
+    write_private(PROFILE_FILE, &serde_json::to_string(&host.cluster())?)?;
     kubelet_folder::mount(host).await?;
-    network::prepare().await?;
-    runtime.start(host, super::runtime::configure(host).await?);
+    network::prepare(host).await?;
+    runtime.start(host, super::runtime::configure(host, Some(ADDITIONS_FOLDER)).await?);
     while !containers::is_listening().await {
         progress.wait_for("containerd").await;
     }
     containers::ensure_pause_image(host).await?;
+    // Order: the kubelet may remove images as soon as it runs.
+    if let Err(error) = containers::pin_loaded_images(&[]).await {
+        tracing::warn!(error = format!("{error:#}"), "cannot pin the loaded images yet");
+    }
     let old_report = last_ready_time(host).await;
-    clients.start(host, configuration::kubelet(host)?);
+    clients.start(host, configuration::kubelet(host).await?);
     let mut agent = loop {
         match NodeAgent::connect(host).await {
             Ok(agent) => break agent,
             Err(error) => progress.wait_for(&format!("the cluster: {error:#}")).await,
         }
     };
-    clients.start(host, configuration::coredns(host)?);
     while agent.own_node().is_none() {
         progress.wait_for("the kubelet to register it").await;
     }
-    while agent.own_node().is_none_or(|node| node.pod_range.is_none()) {
+    while host.runs(BuiltInPart::PodNetwork)
+        && agent.own_node().is_none_or(|node| node.pod_range.is_none())
+    {
         progress.wait_for("a free pod range from controllers with --allocate-node-cidrs").await;
     }
     let has_addresses = |node: controllers::joining::NodeSummary| {
@@ -183,7 +207,9 @@ async fn start<'a>(
     while !agent.own_node().is_some_and(has_addresses) {
         progress.wait_for("the kubelet to report its address").await;
     }
-    clients.start(host, configuration::kube_proxy(host));
+    if host.runs(BuiltInPart::KubeProxy) {
+        clients.start(host, configuration::kube_proxy(host));
+    }
     loop {
         agent.follow_nodes().await;
         match missing_part(host, &agent, old_report).await {
@@ -201,15 +227,19 @@ async fn missing_part(
     let node = agent.own_node().unwrap_or_default();
     // Ignore a ready report from before this start. The report's age is not reliable, because the
     // clock may have been changed.
-    if node.ready_at.is_none() || node.ready_at == old_report {
+    let is_ready = node.ready_at.is_some() && node.ready_at != old_report;
+    // A network add-on is usually installed after the nodes have joined.
+    if !is_ready && host.runs(BuiltInPart::PodNetwork) {
         let cause = agent.network.fault.as_ref().unwrap_or(&node.message);
         return Some(format!("the kubelet: {cause}"));
     }
     let part = if !Path::new(&host.path(SERVING_CERTIFICATE)).exists() {
         "its serving certificate: see `kubectl get csr` and `kubectl describe node`"
-    } else if TcpStream::connect((DNS_ADDRESS, 53)).await.is_err() {
+    } else if host.runs(BuiltInPart::Dns) && !dns::process::is_any_serving() {
         "CoreDNS"
-    } else if !firewall::has_services(host.flags.uses_nftables()).await {
+    } else if host.runs(BuiltInPart::KubeProxy)
+        && !firewall::has_services(host.flags.uses_nftables()).await
+    {
         "kube-proxy"
     } else {
         return None;

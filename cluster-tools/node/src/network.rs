@@ -16,7 +16,8 @@ use system::RUN_FOLDER;
 
 use super::firewall::{self, PodTraffic};
 use super::host::{NodeHost, write_private};
-use super::interfaces::{BRIDGE, DNS_ADDRESS, TUNNEL, TUNNEL_PORT};
+use super::interfaces::{BRIDGE, TUNNEL, TUNNEL_PORT};
+use super::parts::BuiltInPart;
 use super::programs::run_line;
 use super::ranges::RangeList;
 use super::routes::{ClusterRanges, Routes};
@@ -36,16 +37,15 @@ const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 const TUNNEL_HEADER_BYTES: u64 = 50;
 const IPV6_MTU_MIN: u64 = 1280;
 
-/// Creates the bridge and adds the DNS address.
-pub(super) async fn prepare() -> Result<()> {
+/// Enables forwarding, and creates the bridge unless an add-on connects the pods.
+pub(super) async fn prepare(host: &NodeHost) -> Result<()> {
     if !Path::new(BRIDGE_FILTER).exists() {
         run_line("modprobe br_netfilter").await.context("the kernel lacks br_netfilter")?;
     }
     for setting in [BRIDGE_FILTER, "/proc/sys/net/ipv4/ip_forward"] {
         fs::write(setting, "1").with_context(|| format!("cannot set {setting}"))?;
     }
-    links::ensure_bridge().await?;
-    run_line(&format!("ip address replace {DNS_ADDRESS}/32 dev lo scope host")).await.map(drop)
+    if host.runs(BuiltInPart::PodNetwork) { links::ensure_bridge().await } else { Ok(()) }
 }
 
 /// Removes the bridge, the tunnel, the routes and the rules. IP forwarding stays enabled, because
@@ -57,7 +57,6 @@ pub(super) async fn remove(host: &NodeHost) -> Result<()> {
     links::delete(BRIDGE).await?;
     links::delete(TUNNEL).await?;
     tables::set_routes(PROTOCOL, [].into()).await?;
-    run_line(&format!("ip address flush dev lo to {DNS_ADDRESS}/32")).await?;
     firewall::remove().await
 }
 
@@ -134,7 +133,13 @@ impl PodNetwork {
             |range: &&IpRange| !self.cluster.pods.iter().any(|it| it.contains(**range));
         pods.extend(self.own.iter().chain(self.routes.via.keys()).filter(is_unlisted));
         let peers = self.routes.tunnels().map(|(_, peer)| peer).collect();
-        PodTraffic { address: host.address, own: self.own.clone(), pods, peers }
+        PodTraffic {
+            address: host.address,
+            own: self.own.clone(),
+            pods,
+            services: self.cluster.services.clone(),
+            peers,
+        }
     }
 
     fn mtu(&self) -> u64 {

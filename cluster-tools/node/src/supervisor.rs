@@ -46,32 +46,21 @@ pub(super) struct Supervisor {
     pub(super) control: ProgramControl,
 }
 
-/// A handle for restarting and signalling programs by name. It ignores a program that has not been
+/// A handle for restarting programs by name. It ignores a program that has not been
 /// started yet, and is cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct ProgramControl(watch::Sender<HashMap<String, mpsc::Sender<ProgramRequest>>>);
+pub(super) struct ProgramControl(watch::Sender<HashMap<String, mpsc::Sender<RestartRequest>>>);
 
-enum ProgramRequest {
-    /// Restarts the program, and drops the sender once the old process has exited.
-    Restart(oneshot::Sender<()>),
-    Signal(Signal),
-}
+/// A request for a restart, which is dropped once the old process has exited.
+type RestartRequest = oneshot::Sender<()>;
 
 impl ProgramControl {
     /// Restarts a program without reporting its exit, and waits until the old process has exited.
     pub(super) async fn restart(&self, program: &str) {
         let (sender, exited) = oneshot::channel();
-        self.send(program, ProgramRequest::Restart(sender));
-        drop(exited.await);
-    }
-
-    pub(super) fn signal(&self, program: &str, signal: Signal) {
-        self.send(program, ProgramRequest::Signal(signal));
-    }
-
-    fn send(&self, program: &str, request: ProgramRequest) {
         // The queue fills only while the program is not running.
-        drop(self.0.borrow().get(program).map(|requests| requests.try_send(request)));
+        drop(self.0.borrow().get(program).map(|requests| requests.try_send(sender)));
+        drop(exited.await);
     }
 }
 
@@ -126,7 +115,7 @@ async fn run_once(
     args: &[String],
     log: &str,
     shutdown: &CancellationToken,
-    requests: &mut mpsc::Receiver<ProgramRequest>,
+    requests: &mut mpsc::Receiver<RestartRequest>,
 ) -> Result<Option<String>> {
     let (args, file) = (args.to_vec(), LogFile::open(Path::new(log), Some(ROTATION)).ok());
     let ((child_sender, child), (line_sender, last_line)) =
@@ -141,18 +130,11 @@ async fn run_once(
         drop(finished.blocking_recv());
     })?;
     let mut child = child.await??;
-    let (status, _restart) = loop {
-        tokio::select! {
-            biased;
-            () = shutdown.cancelled() => break (None, None),
-            status = child.wait() => break (Some(status?), None),
-            Some(request) = requests.recv() => match request {
-                ProgramRequest::Restart(sender) => break (None, Some(sender)),
-                ProgramRequest::Signal(signal) => {
-                    child.id().into_iter().for_each(|pid| send_signal(pid, signal));
-                }
-            },
-        }
+    let (status, _restart) = tokio::select! {
+        biased;
+        () = shutdown.cancelled() => (None, None),
+        status = child.wait() => (Some(status?), None),
+        Some(request) = requests.recv() => (None, Some(request)),
     };
     let Some(status) = status else {
         child.id().into_iter().for_each(|pid| send_signal(pid, Signal::TERM));
@@ -167,18 +149,24 @@ async fn run_once(
     }))
 }
 
-fn spawn(args: &[String], writer: PipeWriter) -> Result<Child> {
-    let mut command = Command::new("setpriv");
-    command.args(["--pdeathsig", "KILL"]).args(args);
+/// Returns the command for a program that runs as long as the node.
+pub(super) fn build_command(program: &str) -> Command {
+    let mut command = Command::new(program);
     command.env_remove(notify::SOCKET_VARIABLE).env_remove(exec::JOIN_TOKEN_VARIABLE);
     command.env("PATH", super::programs::search_path());
+    // Ctrl-C reaches only this process, which stops the programs in order.
+    command.stdin(Stdio::null()).process_group(0);
+    command
+}
+
+fn spawn(args: &[String], writer: PipeWriter) -> Result<Child> {
+    let mut command = build_command("setpriv");
+    command.args(["--pdeathsig", "KILL"]).args(args);
     // containerd may need a proxy to pull images. The other programs only talk to the cluster.
     if args[0] != "containerd" {
         command.env("NO_PROXY", "*");
     }
-    command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-    // Ctrl-C reaches only this process, which stops the programs in order.
-    Ok(command.process_group(0).kill_on_drop(true).spawn()?)
+    Ok(command.stdout(writer.try_clone()?).stderr(writer).kill_on_drop(true).spawn()?)
 }
 
 /// Copies a program's output to its log file, and returns the last line that is not part of a usage

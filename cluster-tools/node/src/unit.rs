@@ -44,7 +44,7 @@ pub(super) async fn join(command: NodeCommand, args: &[OsString]) -> Result<Stri
     let parsed = token.map(str::parse::<JoinToken>).transpose().map_err(|it| anyhow!("{it}"))?;
     prerequisites::check(&command.host)?;
     let enrolment = Enrolment::Worker(Some(server.clone()), parsed);
-    enrolment.check(Path::new(folder), &command.host).await?;
+    enrolment.check(Path::new(folder), &command.host, command.wait).await?;
     // A node that has joined would otherwise restart, and wait for a mistyped URL.
     let connecting = timeout(CONNECT_TIMEOUT, TcpStream::connect(host_and_port(&server)));
     let connected = connecting.await.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));
@@ -85,7 +85,7 @@ async fn start(args: &[OsString], server: &str, token: Option<&str>) -> Result<(
 }
 
 fn select_lasting_flags(args: &[OsString]) -> Vec<String> {
-    let flags = remove_flags(args, &["--join", "--token"]);
+    let flags = remove_flags(args, &["--join", "--token", "--wait"]);
     flags.iter().map(|flag| flag.to_string_lossy().into_owned()).collect()
 }
 

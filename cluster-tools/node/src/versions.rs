@@ -42,13 +42,26 @@ impl Version {
             let minor = rest.split(|it: char| !it.is_ascii_digit()).next()?;
             Some(Self(major.parse().ok()?, minor.parse().ok()?))
         };
-        text.lines().next()?.split_whitespace().find_map(parse).filter(|it| *it != Self(0, 0))
+        text.lines().next()?.split([' ', '-']).find_map(parse).filter(|it| *it != Self(0, 0))
     }
 }
 
 impl fmt::Display for Version {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}.{}", self.0, self.1)
+    }
+}
+
+/// Returns whether containerd keeps the kubelet from removing pinned images. *Source*: its release
+/// notes for 1.6.25 and 1.7.10.
+pub(super) async fn supports_pinning() -> bool {
+    let text = programs::run(&["containerd", "--version"], "").await.unwrap_or_default();
+    let Some(version) = Version::find_in(&text) else { return false };
+    let rest = text.split_once(&format!("{version}.")).unwrap_or_default().1;
+    let patch = rest.split(|it: char| !it.is_ascii_digit()).next().and_then(|it| it.parse().ok());
+    match version {
+        Version(1, 6) => patch >= Some(25),
+        _ => (version, patch) >= (Version(1, 7), Some(10_u32)),
     }
 }
 

@@ -109,6 +109,11 @@ impl Unit {
         format!("It runs as {}, and starts again after a reboot.", self.name)
     }
 
+    /// Returns the last lines of the unit's log.
+    pub async fn read_journal(self, lines: usize) -> Result<String> {
+        run("journalctl", &["--output=cat", &format!("--lines={lines}"), "--unit", self.name]).await
+    }
+
     async fn read_property(self, name: &str) -> Result<String> {
         systemctl(&["show", "--value", "--property", name, self.name]).await
     }

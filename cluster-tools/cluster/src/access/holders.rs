@@ -19,7 +19,7 @@ This list cannot show:
   - who has the keys from a server's folder, a removed server, a backup or a server token
   - credentials that were issued after the backup from which the cluster was restored
   - applications that 0.3.0 revoked, which can still use leases and read metrics
-  - users that you added to the store: see `engram ctl user list`
+  - users that you added to the store: see `engram ctl --local user list`
 ";
 const UNKNOWN_IN_KUBERNETES: &str = "  - copies of the administrator's kubeconfig
   - certificates from CertificateSigningRequests, such as those of workers without a Node

@@ -72,7 +72,8 @@ enum Purpose {
 /// configuration may have changed since the start, so it counts only if the API server is down, and
 /// never for a deletion.
 async fn may_be_elsewhere(local: &LocalServer, resource: &str, purpose: Purpose) -> bool {
-    let configured = local.state.given.read_for(&local.state.server);
+    let configured =
+        local.state.given.resolve().and_then(|it| it.parse_for(&local.state.server, None));
     let flags = match (read_running_flags(local).await, configured, purpose) {
         (Ok(running), ..) => running,
         (Err(_), Ok(configured), Purpose::Listing) => configured.apiserver_arg.join("\n"),

@@ -54,7 +54,7 @@ pub(super) enum RotationStep {
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum RotationRejection {
-    #[error("the store's member {0:x} belongs to no server: see `engram ctl member list`")]
+    #[error("the store's member {0:x} belongs to no server: see `engram ctl --local member list`")]
     ForeignVoter(u64),
     #[error("the server {0:?} has newer keys: run the command there")]
     NewerKeys(String),

@@ -23,8 +23,8 @@ const PAGE_SECRETS: usize = 16;
 /// The record that marks that the Secrets of an adopted control plane have been rewritten.
 const ADOPTED_RECORD: &str = "adopted-secrets";
 /// kubectl would delete the Secret of the same name that is in use.
-const LEFTOVER_ADVICE: &str =
-    "once all servers keep Secrets elsewhere, delete this copy with `engram ctl del`, not kubectl";
+const LEFTOVER_ADVICE: &str = "once all servers keep Secrets elsewhere, delete this copy with `engram ctl --local del`, \
+     not kubectl";
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Serialize, Deserialize)]

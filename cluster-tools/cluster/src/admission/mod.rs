@@ -7,7 +7,6 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
@@ -27,7 +26,9 @@ use super::keys::Keyring;
 use super::maintenance::{replace, was_removed};
 use super::management::reject;
 use super::records::{StoreClient, find_member, server_key, unpack};
+use super::rollout::record;
 use super::settings::{ClusterSettings, ServerRecord};
+use super::shared_settings::SharedSettings;
 use super::{probe, token};
 
 pub(crate) const CHECK_CALL: &str = "v1/check-join";
@@ -59,7 +60,7 @@ pub(crate) struct JoinOffer {
     pub(crate) replaced: Option<ServerRecord>,
     /// The settings that the new server takes unless it is given others.
     #[serde(default)]
-    pub(crate) inherited: BTreeMap<String, Vec<String>>,
+    pub(crate) settings: SharedSettings,
 }
 
 /// The identity of the learner that was added.
@@ -79,14 +80,13 @@ pub(crate) async fn offer(
     let JoinPlan { running_voters: voters, replaced, .. } =
         check(context, request, CHECK_CALL, remote).await?;
     let keyring = Keyring::load(&context.local.folder.0)?;
-    let mut inherited = context.local.state.given.merge().unwrap_or_default();
-    inherited.retain(|name, _| name.starts_with("backup-"));
+    let settings = record::select_for_joiner(context).await?;
     Ok(JoinOffer {
         cluster: context.local.state.cluster.clone(),
         keyring,
         voters,
         replaced,
-        inherited,
+        settings,
     })
 }
 

@@ -80,7 +80,7 @@ pub(super) enum JoinRejection {
     ApiPort(u16),
     #[error(
         "the store rejects writes because of the alarm {0}: fix its cause or remove its server, \
-         and run `engram ctl alarm disarm`"
+         and run `engram ctl --local alarm disarm`"
     )]
     Alarm(&'static str),
     #[error("the worker {0:?} is revoked: choose another --name")]

@@ -16,12 +16,15 @@ use base64::engine::general_purpose::STANDARD;
 use credentials::digest::sha256_hex;
 use credentials::issuer::new_key;
 use credentials::{Authority, SigningKey, pem};
+use crypto_secretbox::aead::Aead as _;
+use crypto_secretbox::{KeyInit as _, XSalsa20Poly1305};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::ca::{Ca, CaName};
 
 const FORMAT_VERSION: u32 = 1;
+const NONCE_BYTES: usize = 24;
 
 /// The content of `keyring.json`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -271,6 +274,25 @@ impl EncryptionKey {
     pub(super) fn generate() -> Self {
         let name = format!("key-{:016x}", rand::random::<u64>());
         EncryptionKey { name, secret: STANDARD.encode(rand::random::<[u8; 32]>()) }
+    }
+
+    /// Encrypts a record, and returns its nonce and its ciphertext in base64.
+    pub(crate) fn seal(&self, plain: &[u8]) -> Result<String> {
+        let nonce: [u8; NONCE_BYTES] = rand::random();
+        let sealed = self.cipher()?.encrypt(&nonce.into(), plain).ok().context("cannot encrypt")?;
+        Ok(STANDARD.encode([&nonce[..], &sealed].concat()))
+    }
+
+    /// Decrypts the result of [`Self::seal`]. Returns `None` if it is damaged.
+    pub(crate) fn open(&self, text: &str) -> Option<Vec<u8>> {
+        let bytes = STANDARD.decode(text).ok()?;
+        let (nonce, sealed) = bytes.split_first_chunk::<NONCE_BYTES>()?;
+        self.cipher().ok()?.decrypt(nonce.into(), sealed).ok()
+    }
+
+    fn cipher(&self) -> Result<XSalsa20Poly1305> {
+        let cipher = XSalsa20Poly1305::new_from_slice(&STANDARD.decode(&self.secret)?);
+        cipher.ok().context("the encryption key is damaged")
     }
 }
 

@@ -124,6 +124,11 @@ impl PkiPaths {
         format_flags(&files, &["--use-service-account-credentials", &duration])
     }
 
+    /// Returns the folder with the files that the cluster's settings name.
+    pub(crate) fn policy_files(&self) -> PathBuf {
+        self.file("settings")
+    }
+
     pub(crate) fn pki_folder(&self) -> PathBuf {
         self.folder.join("pki")
     }

@@ -136,10 +136,7 @@ fn describe_plan(
     let args: Vec<_> =
         args.flat_map(|(name, all)| all.iter().map(move |it| format!("--{name}={it}"))).collect();
     if !args.is_empty() {
-        plan.push(format!(
-            "Keep these flags, which you must also pass to each join: {}",
-            args.join(" ")
-        ));
+        plan.push(format!("Keep these flags, also for the servers that join: {}", args.join(" ")));
     }
     let overrides = SERVICES.iter().flat_map(|unit| {
         ["", ".d"].map(|end| old.0.join(format!("etc/systemd/system/{unit}{end}")))

@@ -4,38 +4,42 @@ use std::collections::BTreeSet;
 
 use server::version::ENGRAM_VERSION;
 
+use super::findings::Findings;
 use super::server_status::ServerStatus;
 use super::survey::{Contact, Survey};
 use crate::clock::CLOCK_SKEW_MAX_S;
 use crate::folder::LocalServer;
 use crate::roster::{join_names, majority};
 
-/// Lists the faults that make a cluster unhealthy. `servers` is in the order of the survey.
-pub(super) fn list_problems(
+/// Adds the faults that make a cluster unhealthy. `servers` is in the order of the survey.
+pub(super) fn add_problems(
     local: &LocalServer,
     survey: &Survey,
     servers: &[ServerStatus],
-) -> Vec<String> {
-    let mut problems = Vec::from_iter((!survey.has_quorum()).then(|| describe_lost_quorum(survey)));
+    findings: &mut Findings,
+) {
+    findings.fail("quorum", (!survey.has_quorum()).then(|| describe_lost_quorum(survey)));
     let url = survey.serving().first().map(|it| it.api_url());
     for ((_, contact), status) in survey.servers().zip(servers) {
         let is_local = contact.server.id == local.state.server.id;
-        problems.extend(describe_server(contact, status, is_local, url.as_deref()));
+        findings.fail("servers", describe_server(contact, status, is_local, url.as_deref()));
         if let Some(cause) = contact.report().and_then(|it| it.controllers_stall.as_ref()) {
-            problems.push(format!("The controllers of {} are stuck: {cause}.", status.name));
+            findings.fail(
+                "controllers",
+                [format!("The controllers of {} are stuck: {cause}.", status.name)],
+            );
         }
     }
     let foreign = survey.roster.voters.saturating_sub(survey.voters().count());
     if foreign > 0 {
-        problems.push(format!(
-            "{foreign} of the store's voters belong to no server: see `engram ctl member list`."
-        ));
+        let text = "of the store's voters belong to no server: see `engram ctl member list`.";
+        findings.fail("servers", [format!("{foreign} {text}")]);
     }
     let reports = survey.voters().filter_map(Contact::report);
-    problems.extend(reports.flat_map(|it| &it.store_problems).cloned());
-    problems.extend(survey.setting_problems().cloned());
-    problems.extend(survey.contacts.iter().filter_map(|it| it.describe_stray(&survey.roster)));
-    problems
+    findings.fail("store", reports.flat_map(|it| &it.store_problems).cloned());
+    findings.fail("startup", survey.setting_problems().cloned());
+    findings
+        .fail("servers", survey.contacts.iter().filter_map(|it| it.describe_stray(&survey.roster)));
 }
 
 /// `url` is that of a server through which a machine can join, if the cluster has a quorum.
@@ -62,7 +66,8 @@ fn describe_server(
         ),
         (_, "down", Some(url)) => format!(
             "{name} is down: {cause}. If it is gone for good, run `engram cluster remove {name}`, or \
-             on a new machine `engram cluster join {url} --replace {name} --token TOKEN`."
+             on a new machine `engram cluster join {url} --replace {name} --token TOKEN`, with \
+             the token that `engram cluster token server` prints here."
         ),
         (_, "down", None) => format!("{name} is down: {cause}."),
         (_, "unknown", _) if !contact.has_survived() => format!("{name} cannot serve: {cause}."),
@@ -71,10 +76,9 @@ fn describe_server(
             "{name} does not hear the leader: check the firewall for {}.",
             contact.server.peer_address()
         ),
-        (_, "faulty", _) => format!(
-            "{name} reports that {}: see `engram ctl doctor`.",
-            contact.report()?.faults.join(", and ")
-        ),
+        (_, "faulty", _) => {
+            format!("{name} reports that {}.", contact.report()?.faults.join(", and "))
+        }
         (_, "starting", _) => {
             format!("{name} is starting or stopping. If that lasts, see its log.")
         }
@@ -105,44 +109,38 @@ fn describe_lost_quorum(survey: &Survey) -> String {
     )
 }
 
-/// Lists the findings that need attention, but do not affect the service yet.
-pub(super) fn list_warnings(local: &LocalServer, survey: &Survey) -> Vec<String> {
-    let of_keys = survey
-        .voters()
-        .filter_map(Contact::report)
-        .flat_map(|it| &it.key_warnings)
-        .map(|text| format!("Keys: {text}."));
-    let mut warnings = Vec::from_iter(of_keys.collect::<BTreeSet<_>>());
+/// Adds the findings that need attention, but do not affect the service yet.
+pub(super) fn add_warnings(local: &LocalServer, survey: &Survey, findings: &mut Findings) {
+    let of_keys = survey.voters().filter_map(Contact::report).flat_map(|it| &it.key_warnings);
+    findings.warn("keys", BTreeSet::from_iter(of_keys.map(|text| format!("Keys: {text}."))));
     for contact @ Contact { server, clock_skew_s, .. } in survey.voters() {
-        let problems = contact.report().into_iter().flat_map(|it| &it.manifest_problems);
-        warnings.extend(problems.map(|text| format!("Manifests on {}: {text}", server.name)));
-        let of_backups = contact.report().into_iter().flat_map(|it| &it.backup_warnings);
-        warnings.extend(of_backups.map(|text| format!("Backup on {}: {text}.", server.name)));
-        if let Some(faults) = contact.report().and_then(|it| it.watch_faults.as_ref()) {
-            warnings.push(format!("Controllers on {}: {faults}.", server.name));
-        }
-        let recovered = contact.report().filter(|it| it.controllers_stall.is_none());
-        if let Some(cause) = recovered.and_then(|it| it.controllers_restart.as_ref()) {
-            let name = &server.name;
-            warnings
-                .push(format!("{name} restarted its controllers within the last day: {cause}."));
+        let Some(report) = contact.report() else { continue };
+        let name = &server.name;
+        let problems = report.manifest_problems.iter();
+        findings.warn("manifests", problems.map(|text| format!("Manifests on {name}: {text}")));
+        let warnings = report.backup_warnings.iter();
+        findings.warn("backup", warnings.map(|text| format!("Backup on {name}: {text}.")));
+        let faults = report.watch_faults.iter();
+        findings.warn("controllers", faults.map(|text| format!("Controllers on {name}: {text}.")));
+        if let (Some(cause), None) = (&report.controllers_restart, &report.controllers_stall) {
+            let text = format!("{name} restarted its controllers within the last day: {cause}.");
+            findings.warn("controllers", [text]);
         }
         if clock_skew_s.unsigned_abs() > CLOCK_SKEW_MAX_S {
-            warnings.push(format!(
-                "The clock of {} differs from this machine's by {clock_skew_s} s.",
-                server.name
-            ));
+            let text =
+                format!("The clock of {name} differs from this machine's by {clock_skew_s} s.");
+            findings.warn("clocks", [text]);
         }
     }
     if !survey.roster.contains(&local.state.server) {
-        warnings.push(
-            "This machine is no longer a server. `engram cluster join` adds it again.".to_owned(),
-        );
+        let text = "This machine is no longer a server. `engram cluster join` adds it again.";
+        findings.warn("servers", [text.to_owned()]);
     }
     if survey.roster.voters < 3 && survey.has_quorum() {
-        warnings.push("Only three or more servers tolerate a failure. Add a server with `engram cluster join`.".to_owned());
+        let text = "Only three or more servers tolerate a failure. Add a server with `engram cluster \
+                    join`.";
+        findings.warn("quorum", [text.to_owned()]);
     }
-    warnings
 }
 
 /// Returns the server to upgrade next if that is safe, and an explanation. The leaders come last,

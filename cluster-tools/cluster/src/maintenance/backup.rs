@@ -27,12 +27,13 @@ use sha2::{Digest as _, Sha256};
 use system::help;
 use tokio::time::timeout;
 
-use super::status::ClusterHealth;
+use super::diagnosis::ClusterHealth;
 use super::survey::Contact;
 use crate::folder::LocalServer;
 use crate::keys::Keyring;
 use crate::records::{StoreClient, unpack};
 use crate::settings::{ClusterSettings, ServerRecord};
+use crate::shared_settings::SharedSettings;
 
 const VERSION: u64 = 1;
 const MAGIC: &[u8; 8] = b"EGBACKUP";
@@ -59,6 +60,8 @@ pub(super) struct Manifest {
     pub(super) servers: Vec<ServerRecord>,
     /// The settings of the server that made the backup, including those from its file.
     pub(super) flags: BTreeMap<String, Vec<String>>,
+    /// The shared settings among `flags`, with their files. Backups of 0.3.0 lack them.
+    pub(super) settings: Option<SharedSettings>,
     pub(super) keyring: Keyring,
 }
 
@@ -101,11 +104,17 @@ impl Manifest {
     /// Describes a server's cluster as it is now, without a time and a revision.
     pub(super) fn new(local: &LocalServer, servers: Vec<ServerRecord>) -> Result<Self> {
         let (given, cluster) = (&local.state.given, local.state.cluster.clone());
-        let without_file =
-            |_| given.inherited.clone().into_iter().chain(given.flags.clone()).collect();
-        let (flags, keyring) =
-            (given.merge().unwrap_or_else(without_file), Keyring::load(&local.folder.0)?);
-        Ok(Self { version: VERSION, created_s: 0, revision: 0, cluster, servers, flags, keyring })
+        let resolved = given.resolve_with(&given.read_file().unwrap_or_default());
+        Ok(Self {
+            version: VERSION,
+            created_s: 0,
+            revision: 0,
+            cluster,
+            servers,
+            flags: resolved.merge(None),
+            settings: Some(resolved.shared()),
+            keyring: Keyring::load(&local.folder.0)?,
+        })
     }
 
     /// Checks a whole backup, and returns its manifest.
@@ -164,7 +173,7 @@ async fn write(local: &LocalServer, store: &StoreClient, file: &mut File) -> Res
     bbolt::check_trailer(&*file).context("the store sent a damaged snapshot")?;
     let report =
         Contact::make(local, local.state.server.clone()).await.reply.map_err(anyhow::Error::msg)?;
-    if let Err(error) = local.state.given.merge() {
+    if let Err(error) = local.state.given.read_file() {
         help::print_error(&format!("the backup lacks the configuration file: {error:#}"));
     }
     // Order: the keys are read after the data. A rotation gives a key to all servers before any of

@@ -11,6 +11,11 @@ pub(crate) mod adopt;
 mod advice;
 mod archived;
 mod backup;
+mod bundle;
+mod diagnosis;
+pub(crate) mod doctor;
+mod findings;
+mod kubernetes_checks;
 pub(crate) mod monitor;
 mod packaged;
 mod recover;
@@ -34,9 +39,9 @@ use super::folder::ServerFolder;
 
 pub use self::archived::find_encryption;
 pub(crate) use self::archived::follow_keys;
+pub(crate) use self::diagnosis::ClusterHealth;
 pub(crate) use self::refound::{PreparedFolder, wait_until_resumed};
 pub(crate) use self::remove::was_removed;
-pub(crate) use self::status::ClusterHealth;
 
 #[derive(Subcommand)]
 pub(crate) enum MaintenanceCommand {

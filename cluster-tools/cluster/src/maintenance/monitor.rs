@@ -17,7 +17,7 @@ use super::replace::is_alive;
 use super::survey::Contact;
 use super::workspace;
 use crate::context::{ServerContext, StartStage};
-use crate::folder::{LocalServer, NeedsOperator, ServerFolder, ServerPhase, save_phase};
+use crate::folder::{LocalServer, NeedsOperator, RestartRequested, ServerPhase, save_phase};
 use crate::roster::{Roster, rewrite_deleted};
 
 const LOCAL_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,24 +25,6 @@ const LOCAL_INTERVAL: Duration = Duration::from_millis(250);
 const LEADERLESS_INTERVAL: Duration = Duration::from_secs(1);
 const RECORDS_INTERVAL: Duration = Duration::from_secs(1);
 const PEERS_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The error with which a server stops, so that a command can exchange the data in this folder.
-#[derive(Debug)]
-pub(crate) struct PauseRequested(ServerFolder);
-
-impl std::fmt::Display for PauseRequested {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the server restarts for `engram cluster recover` or `restore`")
-    }
-}
-
-impl PauseRequested {
-    /// Replaces this process with a new run of the server, which first waits for the command.
-    /// Returns only if that fails.
-    pub(crate) fn restart(&self) -> std::io::Error {
-        self.0.exec_server()
-    }
-}
 
 pub(crate) fn start(context: &Arc<ServerContext>) {
     context.spawn(follow_folder(Arc::clone(context)));
@@ -61,7 +43,7 @@ async fn follow_folder(context: Arc<ServerContext>) -> Result<()> {
         sleep(LOCAL_INTERVAL).await;
     }
     signals::mark_restarting();
-    bail!(PauseRequested(folder.clone()))
+    bail!(RestartRequested(folder.clone(), "for `engram cluster recover` or `restore`"))
 }
 
 /// Brings the copy of the roster up to date, and returns whether that succeeded.

@@ -2,9 +2,10 @@
 //!
 //! Invariant: a recovery leaves no flag behind, so it takes effect once.
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use system::confirm::ConfirmFlags;
 use system::help;
@@ -14,9 +15,11 @@ use super::refound::{NewStore, PreparedFolder};
 use super::survey::{Contact, Survey};
 use super::workspace::Workspace;
 use crate::deny_list::ServerDenyList;
-use crate::folder::{LocalServer, ServerFolder, ServerPhase};
+use crate::flags::parse_address;
+use crate::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
 use crate::keys::Keyring;
-use crate::roster::join_names;
+use crate::probe::ServerPorts;
+use crate::roster::{Roster, RosterEntry, join_names};
 use crate::settings::ServerRecord;
 
 /// How long a recovery waits for a survivor that is still opening its data.
@@ -25,6 +28,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
 pub(crate) struct RecoverCommand {
+    /// The new address of this machine; the only server of a cluster moves to it without any loss
+    #[arg(long, value_name = "IP", value_parser = parse_address)]
+    address: Option<IpAddr>,
     /// Run a stopped server in this process, even if its systemd unit is installed
     #[arg(long)]
     foreground: bool,
@@ -42,9 +48,14 @@ impl RecoverCommand {
             "{folder} has no copy of the data: use another server, or restore a backup"
         );
         let own = &local.state.server;
+        let state = build_state(&local, self.address)?;
+        if state.server.address != own.address && find_sole_roster(&local).is_some() {
+            return self.move_sole_server(workspace, &local, state).await;
+        }
         let mut survey = survey_survivors(&local).await?;
         match observe_local(&local, &survey, resumes).decide(&survey)? {
             RecoveryPlan::StartAlone => {
+                ensure!(state.server.address == own.address, "a server is joining or leaving");
                 drop(workspace);
                 let step =
                     format!("Start {}, which is the only server and needs no recovery.", own.name);
@@ -57,8 +68,6 @@ impl RecoverCommand {
                 help::print_stdout(&format!("{logs}\n"));
             }
         }
-        let mut state = local.state.clone();
-        (state.phase, state.server.id) = (ServerPhase::Member, ServerRecord::new_id());
         let staged = workspace.stage(state, &Keyring::load(&folder.0)?)?;
         if !self.confirm.confirm(&describe_plan(&local, &survey))? {
             return Ok(None);
@@ -77,6 +86,67 @@ impl RecoverCommand {
         workspace.commit().await?;
         Ok(Some(PreparedFolder::new(resumes, self.foreground)))
     }
+
+    async fn move_sole_server(
+        self,
+        mut workspace: Workspace,
+        local: &LocalServer,
+        state: ServerState,
+    ) -> Result<Option<PreparedFolder>> {
+        let folder = &local.folder;
+        let resumes = workspace.has_running_server();
+        let staged = workspace.stage(state, &Keyring::load(&folder.0)?)?;
+        let server = &staged.state.server;
+        let plan = [
+            format!("Move {} to {}, with all its data.", server.name, server.address),
+            "Raise the revision, so that all clients list their data again.".to_owned(),
+            format!("Leave it to you to give workers and users the URL {}.", server.api_url()),
+        ];
+        if !self.confirm.confirm(&plan)? {
+            return Ok(None);
+        }
+        workspace.pause_server().await?;
+        let roster = find_sole_roster(local).context("another server has just joined")?;
+        NewStore {
+            staged: &staged,
+            former: roster.with_former(),
+            known_revision: roster.epoch.revision,
+        }
+        .fill_from_member(&folder.store_dir())
+        .await?;
+        ServerDenyList::load(folder).save_in(&staged.folder)?;
+        workspace.commit().await?;
+        Ok(Some(PreparedFolder::new(resumes, self.foreground)))
+    }
+}
+
+/// Returns the saved roster, if the local server is its only voter.
+fn find_sole_roster(local: &LocalServer) -> Option<Roster> {
+    let is_own = |it: &RosterEntry| it.is_voter && it.server.id == local.state.server.id;
+    let roster =
+        Roster::load(&local.folder).filter(|_| local.state.phase == ServerPhase::Member)?;
+    (roster.voters == 1 && roster.servers.iter().any(is_own)).then_some(roster)
+}
+
+/// Returns the server as it is after the recovery. *Errors*: this machine lacks its address.
+fn build_state(local: &LocalServer, address: Option<IpAddr>) -> Result<ServerState> {
+    let mut state = local.state.clone();
+    state.phase = ServerPhase::Member;
+    state.server.id = ServerRecord::new_id();
+    if let Some(address) = address {
+        state.server.address = address;
+        if state.given.read()?.address.is_some_and(|it| it != address) {
+            state.given.flags.insert("address".to_owned(), vec![address.to_string()]);
+        }
+    }
+    // The running server may have the ports.
+    ServerPorts::open(&ServerRecord {
+        api_port: 0,
+        client_port: 0,
+        peer_port: 0,
+        ..state.server.clone()
+    })?;
+    Ok(state)
 }
 
 async fn survey_survivors(local: &LocalServer) -> Result<Survey> {

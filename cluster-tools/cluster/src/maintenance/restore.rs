@@ -22,6 +22,7 @@ use crate::keys::Keyring;
 use crate::probe::ServerPorts;
 use crate::roster::{Roster, distinct_addresses, join_names};
 use crate::settings::ServerRecord;
+use crate::shared_settings::drop_shared;
 
 /// The settings that a new machine takes from the backup. The others describe the old machine.
 const INHERITED: [&str; 10] = [
@@ -171,6 +172,12 @@ fn build_state(
         None => {
             given.inherited.clone_from(&backup.flags);
             given.inherited.retain(|name, _| INHERITED.contains(&name.as_str()));
+            if let Some(settings) = &backup.settings {
+                // Compat: the admission plugins of the command line add to the inherited plugins.
+                given.inherited =
+                    drop_shared(&given.inherited, |it| !it.ends_with("-admission-plugins"));
+                given.receive(settings)?;
+            }
             given.read()?.new_server()?
         }
     };

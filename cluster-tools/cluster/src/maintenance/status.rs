@@ -1,21 +1,15 @@
 //! `engram cluster status`: the state of the cluster, as a table or as JSON.
 
 use anyhow::{Result, bail};
-use clap::{Args, ValueEnum};
-use controllers::joining::{ClusterApi, JoinError};
-use serde::Serialize;
+use clap::Args;
 use system::help;
-use tokio::time::timeout;
 
-use super::advice;
+use super::diagnosis::{ClusterHealth, ClusterStatus};
+use super::kubernetes_checks::NodeStatus;
 use super::server_status::ServerStatus;
-use super::survey::{Contact, Survey, open_api};
+use crate::flags::OutputFormat;
 use crate::folder::LocalServer;
-use crate::management::CONNECT_TIMEOUT;
-use crate::roster::majority;
 
-const LEASE: &str =
-    "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
 const COLUMNS: usize = 80;
 const NODES_NAMED_MAX: usize = 10;
 
@@ -26,57 +20,9 @@ pub(crate) struct StatusCommand {
     output: OutputFormat,
 }
 
-#[derive(Clone, Copy, ValueEnum)]
-enum OutputFormat {
-    Table,
-    Json,
-}
-
-/// The verdict of `status`. Its value is the exit code, which the command returns as its error.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ClusterHealth {
-    Healthy = 0,
-    Degraded = 3,
-    NoQuorum = 4,
-}
-
-impl std::fmt::Display for ClusterHealth {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Self::Healthy => "healthy",
-            Self::Degraded => "degraded",
-            Self::NoQuorum => "no quorum",
-        })
-    }
-}
-
-#[derive(Serialize)]
-struct ClusterStatus {
-    health: ClusterHealth,
-    voters: usize,
-    ready_voters: usize,
-    failures_tolerated: usize,
-    store_leader: Option<String>,
-    controllers_leader: Option<String>,
-    servers: Vec<ServerStatus>,
-    /// `None` without Kubernetes, or if no API server responds.
-    nodes: Option<Vec<NodeStatus>>,
-    /// The server to upgrade next, if that is safe now.
-    upgrade_next: Option<String>,
-    advice: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct NodeStatus {
-    name: String,
-    ready: bool,
-    version: String,
-}
-
 impl StatusCommand {
     pub(super) async fn run(self, local: &LocalServer) -> Result<()> {
-        let status = ClusterStatus::collect(local, &Survey::collect(local).await?).await;
+        let status = ClusterStatus::collect(local, false).await?;
         help::print_stdout(&match self.output {
             OutputFormat::Table => status.render(!local.state.cluster.store_only),
             OutputFormat::Json => serde_json::to_string_pretty(&status)? + "\n",
@@ -89,59 +35,6 @@ impl StatusCommand {
 }
 
 impl ClusterStatus {
-    async fn collect(local: &LocalServer, survey: &Survey) -> Self {
-        let applied = survey.voters().filter_map(Contact::report).map(|it| it.applied_index).max();
-        let describe = |(entry, contact)| ServerStatus::new(entry, contact, applied.unwrap_or(0));
-        let servers: Vec<_> = survey.servers().map(describe).collect();
-        let mut advice = advice::list_problems(local, survey, &servers);
-        let (mut controllers_leader, mut nodes) = (None, None);
-        if let Some(server) = survey.serving().first().filter(|_| !local.state.cluster.store_only) {
-            let reading = timeout(2 * CONNECT_TIMEOUT, async {
-                let api = open_api(local, server).await?;
-                // Order: the leader comes first, because one unreadable Node fails the list.
-                controllers_leader = find_controllers_leader(&api, survey).await?;
-                nodes = Some(list_nodes(&api).await?);
-                anyhow::Ok(controllers_leader.is_some())
-            });
-            match async { reading.await? }.await {
-                Ok(false) => advice.push(
-                    "The controllers have no leader. An election takes up to 10 s.".to_owned(),
-                ),
-                Ok(true) => {}
-                Err(error) => {
-                    advice.push(format!("The API server of {} fails: {error:#}.", server.name))
-                }
-            }
-        }
-        let health = match (survey.has_quorum(), advice.is_empty()) {
-            (false, _) => ClusterHealth::NoQuorum,
-            (true, false) => ClusterHealth::Degraded,
-            (true, true) => ClusterHealth::Healthy,
-        };
-        advice.extend(advice::list_warnings(local, survey));
-        let (upgrade_next, text) = match survey.setting_problems().next() {
-            Some(_) => (None, "Fix the settings before you restart a server.".to_owned()),
-            None => advice::plan_upgrade(&servers, controllers_leader.as_deref()),
-        };
-        advice.extend(survey.has_quorum().then_some(text));
-        let (voters, ready_voters) = (
-            survey.roster.voters,
-            servers.iter().filter(|it| it.is_voter() && it.is_ready()).count(),
-        );
-        Self {
-            health,
-            voters,
-            ready_voters,
-            failures_tolerated: ready_voters.saturating_sub(majority(voters)),
-            store_leader: servers.iter().find(|it| it.role == "leader").map(|it| it.name.clone()),
-            controllers_leader,
-            servers,
-            nodes,
-            upgrade_next,
-            advice,
-        }
-    }
-
     fn render(&self, has_kubernetes: bool) -> String {
         let Self { health, voters, ready_voters, failures_tolerated, .. } = self;
         let name = |leader: &Option<String>| leader.clone().unwrap_or_else(|| "none".to_owned());
@@ -187,23 +80,34 @@ fn render_table(servers: &[ServerStatus]) -> String {
 }
 
 /// Breaks a text into lines that are indented by the width of `label`. A command in backticks stays
-/// on one line if it fits.
+/// on one line if it fits, and otherwise continues after a backslash, so that a shell accepts it.
 fn wrap(label: &str, text: &str) -> String {
-    let (width, mut is_quoted) = (COLUMNS - label.len(), false);
-    let phrases = text.split(|it| {
-        is_quoted ^= it == '`';
-        it == ' ' && !is_quoted
-    });
-    let words =
-        phrases.flat_map(|phrase| phrase.split(move |it| it == ' ' && phrase.len() > width));
+    const CONTINUATION: &str = " \\";
+    let width = COLUMNS - label.len() - CONTINUATION.len();
     let mut lines = Vec::<String>::new();
-    for word in words {
-        match lines.last_mut().filter(|line| line.len() + word.len() < width) {
-            Some(line) => line.extend([" ", word]),
-            None => lines.push(word.to_owned()),
+    for phrase in split_outside(text, '`') {
+        let words = if phrase.len() > width { split_outside(phrase, '\'') } else { vec![phrase] };
+        for (at, word) in words.into_iter().enumerate() {
+            match lines.last_mut() {
+                Some(line) if line.len() + word.len() < width => line.extend([" ", word]),
+                last => {
+                    last.into_iter().filter(|_| at > 0).for_each(|line| *line += CONTINUATION);
+                    lines.push(word.to_owned());
+                }
+            }
         }
     }
     format!("{label}{}\n", lines.join(&format!("\n{}", " ".repeat(label.len()))))
+}
+
+/// Splits a text at the spaces that are not between two quotes.
+fn split_outside(text: &str, quote: char) -> Vec<&str> {
+    let mut is_quoted = false;
+    let parts = text.split(|it| {
+        is_quoted ^= it == quote;
+        it == ' ' && !is_quoted
+    });
+    parts.collect()
 }
 
 fn describe_nodes(nodes: &[NodeStatus]) -> String {
@@ -216,40 +120,11 @@ fn describe_nodes(nodes: &[NodeStatus]) -> String {
     if others.is_empty() { text } else { format!("{text}; not ready: {}", others.join(", ")) }
 }
 
-async fn list_nodes(api: &ClusterApi) -> Result<Vec<NodeStatus>> {
-    let (mut nodes, mut next) = (Vec::new(), String::new());
-    let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-    loop {
-        let page = api.get(&format!("/api/v1/nodes?limit=100&continue={next}")).await?;
-        nodes.extend(page["items"].as_array().into_iter().flatten().map(|node| {
-            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-            NodeStatus {
-                name: text(&node["metadata"]["name"]),
-                ready: conditions.any(|it| it["type"] == "Ready" && it["status"] == "True"),
-                version: text(&node["status"]["nodeInfo"]["kubeletVersion"]),
-            }
-        }));
-        next = text(&page["metadata"]["continue"]);
-        if next.is_empty() {
-            return Ok(nodes);
-        }
-    }
-}
-
-/// Returns the name of the server that holds the controllers' lease, if that server is serving.
-async fn find_controllers_leader(api: &ClusterApi, survey: &Survey) -> Result<Option<String>> {
-    let lease = match api.get(LEASE).await {
-        Err(JoinError::Rejected(404, _)) => return Ok(None),
-        lease => lease?,
-    };
-    let holder = lease["spec"]["holderIdentity"].as_str().unwrap_or_default();
-    Ok(survey.serving().into_iter().find(|it| holder.ends_with(&it.id)).map(|it| it.name.clone()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::clock::format_time;
+    use crate::maintenance::advice;
 
     fn server(name: &str, role: &'static str, version: &str) -> ServerStatus {
         ServerStatus {

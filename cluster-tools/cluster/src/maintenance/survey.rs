@@ -96,7 +96,8 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
 
 fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String> {
     let ServerState { given, server, cluster, .. } = &context.local.state;
-    let error = given.read_for(server).and_then(|flags| flags.check(server, cluster)).err();
+    let flags = given.resolve().and_then(|it| it.parse_for(server, None));
+    let error = flags.and_then(|flags| flags.check(server, cluster)).err();
     let mut problems =
         Vec::from_iter(error.map(|it| format!("{} would not start again: {it:#}", server.name)));
     let is_open = context.has_reached(StartStage::StoreReady) && !member.reader().auth_enabled();
@@ -159,9 +160,7 @@ fn list_store_problems(leader: &Member) -> Vec<String> {
     for alarm in leader.reader().alarms() {
         let (kind, id) = (alarm.alarm().as_str_name(), alarm.member_id);
         if id != leader.ids().member_id {
-            problems.push(format!(
-                "The store has the alarm {kind} of member {id:x}: see `engram ctl doctor`."
-            ));
+            problems.push(format!("The store has the alarm {kind} of member {id:x}."));
         }
     }
     if leader.consensus().shortage().of_cluster {

@@ -13,6 +13,7 @@ use clap::{ArgAction, Args};
 use super::context;
 use super::domain::Domain;
 use super::global::Global;
+use super::local::StoreAccess;
 use super::show::units::parse_duration;
 use super::show::{Format, Output, notice};
 use crate::wire::{DialOptions, Login, tls};
@@ -37,6 +38,9 @@ pub(crate) struct Flags {
         help_heading = GLOBAL
     )]
     endpoints: Option<Vec<String>>,
+    /// Use the `engram cluster` of this machine, as its administrator. DIR is its --data-dir.
+    #[arg(long, global = true, require_equals = true, value_name = "DIR", help_heading = GLOBAL)]
+    pub(super) local: Option<Option<PathBuf>>,
     /// The context to use instead of the current one.
     #[arg(
         id = "context-name",
@@ -263,6 +267,21 @@ impl Flags {
                 self.max_recv_bytes
             },
         })
+    }
+
+    /// Replaces the endpoints and all credentials, which the environment may have set for another
+    /// cluster.
+    pub(super) fn use_store(&mut self, store: StoreAccess, keeps_endpoints: bool) {
+        if !keeps_endpoints {
+            self.endpoints = Some(store.endpoints);
+        }
+        self.cacert = Some(store.ca);
+        self.cert = Some(store.identity.clone());
+        self.key = Some(store.identity);
+        self.context = None;
+        self.user = None;
+        self.auth_jwt_token = None;
+        self.insecure_skip_tls_verify = false;
     }
 
     /// Returns the flag values that can be stored in a context.

@@ -9,7 +9,8 @@ use proto::etcdserverpb::{Member, MemberListRequest};
 use services::etcdserverpb::cluster_client::ClusterClient;
 use services::etcdserverpb::kv_client::KvClient;
 
-use super::show::Output;
+use super::local::StoreAccess;
+use super::show::{Format, Output};
 use crate::wire::{Credentials, DialOptions, Login, Wire, tls};
 use crate::{CalledAs, ToolError};
 
@@ -31,6 +32,35 @@ pub(crate) struct Global {
 }
 
 impl Global {
+    /// Returns the default options for a store, without reading the environment.
+    pub(super) fn for_store(store: StoreAccess, timeout: Duration) -> Result<Self, ToolError> {
+        let tls_files = tls::Files {
+            cacert: Some(store.ca),
+            cert: Some(store.identity.clone()),
+            key: Some(store.identity),
+            skip_verify: false,
+            valid_for: None,
+        };
+        Ok(Self {
+            invoked_as: CalledAs::Engram,
+            endpoints: store.endpoints,
+            output: Output { format: Format::Json, hex: false },
+            dialing: DialOptions {
+                reconnects: true,
+                dial_timeout: timeout,
+                request_timeout: Some(timeout),
+                keepalive: None,
+                tls: Some(tls_files.config()?),
+                tls_by_default: true,
+            },
+            tls_files,
+            login: Login::Anonymous,
+            command_timeout: timeout,
+            send_bytes_max: usize::MAX,
+            receive_bytes_max: usize::MAX,
+        })
+    }
+
     /// Returns these options with the endpoints replaced, unless `endpoints` is empty.
     pub(crate) fn with_endpoints_if_any(self, endpoints: Vec<String>) -> Self {
         match endpoints.is_empty() {

@@ -22,6 +22,7 @@ mod key_pages;
 mod kv;
 mod lease;
 mod limit;
+mod local;
 mod ls;
 mod maintenance;
 mod member;
@@ -46,14 +47,16 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
 use crate::{CalledAs, ToolError};
 use global::Global;
 
 pub use console::{SendToMember, ServeConsole};
-pub use doctor::examine;
+pub use doctor::{examine, examine_store};
 pub use domain::FindServers;
+pub use local::{Diagnosis, LocalCluster, StoreAccess};
 pub(crate) use observe::ScrapedMetrics;
 
 const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -65,6 +68,8 @@ pub struct CtlHelpers {
     pub find_servers: FindServers,
     /// Serves the web console.
     pub serve_console: ServeConsole,
+    /// Implements `--local`, in a build that has `engram cluster`.
+    pub local: Option<LocalCluster>,
 }
 
 /// Work with a running cluster: all etcdctl commands, plus contexts, key browsing, a live console,
@@ -220,11 +225,34 @@ pub fn run(
     let argv = std::iter::once(OsString::from("engram ctl")).chain(arguments);
     let parsed = command_as(invoked_as)
         .try_get_matches_from(argv)
-        .and_then(|matches| Ctl::from_arg_matches(&matches));
-    match parsed {
-        Ok(ctl) => execute(ctl, invoked_as, helpers),
-        Err(error) => report_parse_error(&error),
+        .and_then(|matches| Ok((Ctl::from_arg_matches(&matches)?, matches)));
+    let (mut ctl, matches) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => return report_parse_error(&error),
+    };
+    let Some(folder) = ctl.flags.local.take() else { return execute(ctl, invoked_as, helpers) };
+    let reject = |cause: &str| crate::finish(Err(ToolError::Usage(format!("--local: {cause}"))));
+    let Some(local) = helpers.local else { return reject("this build lacks `engram cluster`") };
+    if let CtlCommand::Doctor(doctor) = &ctl.verb {
+        if doctor.certificate_days != doctor::CERTIFICATE_DAYS {
+            return reject("--certificate-days does not apply: servers renew their certificates");
+        }
+        return match (local.diagnose)(folder.as_deref(), doctor.bundle.is_some()) {
+            Ok(diagnosis) => crate::finish(doctor.report(&ctl.flags.output(), diagnosis)),
+            Err(cause) => reject(&cause),
+        };
     }
+    let has_endpoints = matches.value_source("endpoints") == Some(ValueSource::CommandLine);
+    match (local.find_store)(folder.as_deref()) {
+        Ok(mut store) => {
+            if matches!(ctl.verb, CtlCommand::Snapshot(_) | CtlCommand::Defrag(_)) {
+                store.endpoints.truncate(1);
+            }
+            ctl.flags.use_store(store, has_endpoints);
+        }
+        Err(cause) => return reject(&cause),
+    }
+    execute(ctl, invoked_as, helpers)
 }
 
 fn command_as(invoked_as: CalledAs) -> clap::Command {

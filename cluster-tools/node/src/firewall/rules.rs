@@ -19,6 +19,8 @@ pub(crate) struct PodTraffic {
     pub(crate) own: Vec<IpRange>,
     /// Ranges that cover all pods of the cluster.
     pub(crate) pods: Vec<IpRange>,
+    /// The ranges of Services, of which the node has the address of `kube-dns`.
+    pub(crate) services: Vec<IpRange>,
     /// The nodes at the other ends of the tunnel.
     pub(crate) peers: BTreeSet<Ipv4Addr>,
 }
@@ -73,7 +75,9 @@ impl PodTraffic {
                 accepted.push(vec![In(BRIDGE), IcmpV6]);
             } else {
                 let dns = Destination(DNS_ADDRESS.parse::<IpAddr>().expect("an address").into());
-                accepted.extend(["udp", "tcp"].map(|it| vec![In(BRIDGE), dns, Port(it, 53)]));
+                for dns in of_family(&self.services, false).map(Destination).chain([dns]) {
+                    accepted.extend(["udp", "tcp"].map(|it| vec![In(BRIDGE), dns, Port(it, 53)]));
+                }
                 // The tunnel's guards have already checked the sender.
                 accepted.extend(self.peers.first().map(|_| vec![TO_TUNNEL_PORT]));
             }

@@ -53,8 +53,14 @@ pub(super) struct Balancer(Arc<Mutex<Vec<Backend>>>);
 
 impl Balancer {
     /// Listens on a free port. Returns its address, and the future that forwards its connections.
-    pub(super) async fn listen(self) -> std::io::Result<(SocketAddr, impl Future<Output = ()>)> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    pub(super) async fn listen(
+        self,
+        preferred_port: u16,
+    ) -> std::io::Result<(SocketAddr, impl Future<Output = ()>)> {
+        let listener = match TcpListener::bind((Ipv4Addr::LOCALHOST, preferred_port)).await {
+            Ok(listener) => listener,
+            Err(_) => TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?,
+        };
         Ok((listener.local_addr()?, async move {
             let mut connections = JoinSet::new();
             loop {
@@ -181,7 +187,7 @@ mod tests {
         }
         balancer.set_servers(&urls);
         urls.iter().for_each(|url| balancer.record(url, Ready));
-        let (address, serving) = balancer.clone().listen().await.unwrap();
+        let (address, serving) = balancer.clone().listen(0).await.unwrap();
         tokio::spawn(serving);
         (balancer, address, urls)
     }

@@ -48,6 +48,8 @@ pub(super) struct ClusterLink {
     server_name: String,
     /// An endpoint with the CAs that the cluster has published last.
     published: watch::Sender<Option<ClusterEndpoint>>,
+    /// The highest epoch that the cluster has published.
+    epoch: watch::Sender<Option<i64>>,
     servers_at_start: KnownServers,
     forwarding: JoinSet<()>,
 }
@@ -62,7 +64,11 @@ impl ClusterLink {
     ) -> Result<Self> {
         let balancer = Balancer::default();
         balancer.set_servers(&known.urls());
-        let listening = balancer.clone().listen().await;
+        // The CoreDNS of the previous run still uses that run's port.
+        let previous = std::fs::read_to_string(host.path(KUBECONFIG)).unwrap_or_default();
+        let port =
+            ClusterEndpoint::from_kubeconfig(&previous).map(|it| host_and_port(&it.server).1);
+        let listening = balancer.clone().listen(port.unwrap_or(0)).await;
         let (address, forward) = listening.context("cannot listen on the loopback interface")?;
         known.save(&host)?;
         certificates::copy_client_certificate(&host)?;
@@ -74,6 +80,7 @@ impl ClusterLink {
             local: watch::Sender::new(local.clone()),
             server_name,
             published: watch::Sender::new(None),
+            epoch: watch::Sender::new(None),
             servers_at_start: known,
             forwarding: JoinSet::new(),
         };
@@ -89,6 +96,7 @@ impl ClusterLink {
         Ok(tokio::select! {
             never = self.follow_servers(&api) => never,
             never = renewal.follow_client_certificate() => never,
+            never = renewal.follow_restores() => never,
             never = renewal.follow_cas() => never,
         })
     }
@@ -128,6 +136,8 @@ impl ClusterLink {
                 let (live, info) = tokio::try_join!(api.live_servers(), api.cluster_info())?;
                 let (list, cas) = info.unzip();
                 self.published.send_replace(cas);
+                let epoch = list.as_ref().map(|it| it.epoch);
+                self.epoch.send_modify(|highest| *highest = epoch.max(*highest));
                 let addresses = list.map(|it| it.servers.iter().map(|it| it.address).collect());
                 known.learn(addresses, &live);
                 self.close_pod_connections(&live, &mut rounds).await;

@@ -16,7 +16,6 @@ use controllers::joining::{
 use credentials::Certificate;
 use credentials::issuer::KeyPair;
 use jiff::Timestamp;
-use rustix::process::Signal;
 use system::help;
 use tokio::time::{sleep, timeout};
 
@@ -73,6 +72,27 @@ impl Renewal<'_> {
                     Ok(Err(error)) => report(&error, &mut reported_at),
                     Err(_) => tracing::warn!("no certificate was issued: see `kubectl get csr`"),
                 }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Registers the node again after a restore to a time before it had joined. At other times, a
+    /// deleted Node stays deleted, as in Kubernetes.
+    pub(super) async fn follow_restores(&self) -> Infallible {
+        let mut checked = None;
+        loop {
+            let epoch = *self.link.epoch.borrow();
+            checked = checked.or(epoch);
+            if epoch > checked
+                && let Ok(node) = self.api.node(&self.link.host.name).await
+            {
+                if node.is_none() {
+                    tracing::warn!("registering the node again, because the cluster was restored");
+                    // The kubelet registers its node only at its start.
+                    self.programs.restart("kubelet").await;
+                }
+                checked = epoch;
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -146,8 +166,6 @@ impl Renewal<'_> {
         // Clients cache the files for a second.
         sleep(POLL_INTERVAL).await;
         self.link.balancer.close_connections();
-        // On this signal, CoreDNS reloads its kubeconfig and keeps responding to queries.
-        self.programs.signal("coredns", Signal::USR1);
         Ok(())
     }
 }

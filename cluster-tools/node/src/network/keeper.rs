@@ -10,6 +10,7 @@ use super::PodNetwork;
 use super::links::Uplink;
 use crate::firewall;
 use crate::host::NodeHost;
+use crate::parts::BuiltInPart;
 use crate::routes::{Attachment, ClusterRanges, Routes};
 
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -61,7 +62,9 @@ impl NetworkKeeper {
             self.firewall_outline = outline;
             self.invalidate();
         }
-        if firewall::has_services(host.flags.uses_nftables()).await {
+        if !host.runs(BuiltInPart::KubeProxy)
+            || firewall::has_services(host.flags.uses_nftables()).await
+        {
             self.services_lost_at = None;
         } else if self.services_lost_at.is_none_or(|it| it.elapsed() > PROXY_START_TIMEOUT) {
             self.services_lost_at = Some(Instant::now());
@@ -78,7 +81,9 @@ impl NetworkKeeper {
     ) -> Result<Vec<Warning>> {
         let nodes = watch.nodes();
         let stored = nodes.iter().find(|node| node.name == host.name && node.pod_range.is_some());
-        let Some(stored) = stored else { return Ok(Vec::new()) };
+        let Some(stored) = stored.filter(|_| host.runs(BuiltInPart::PodNetwork)) else {
+            return Ok(Vec::new());
+        };
         let attachment = match &self.uplink {
             Some(uplink) => uplink.clone(),
             None => self.uplink.insert(inspect_uplink(host).await?).clone(),

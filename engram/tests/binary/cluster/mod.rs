@@ -9,4 +9,7 @@ mod repair;
 pub(crate) mod rig;
 mod security;
 mod settings;
+mod shared_settings;
 mod stalls;
+mod standard_parts;
+mod unattended;

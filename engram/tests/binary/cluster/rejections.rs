@@ -112,7 +112,7 @@ async fn existing_files_are_neither_overwritten_nor_replaced_by_an_empty_store()
     server.fails(&init, "holds pki, but no server").await;
     fs::remove_dir(server.folder().join("pki")).expect("it is still there, and empty");
     server.start(&init).await;
-    server.fails(&init, "is already running").await;
+    server.fails(&format!("{init} --tls-san=a"), "is already running").await;
     server.stop().await;
     fs::remove_dir_all(server.folder().join("store")).expect("removed");
     for line in ["run", &init] {

@@ -114,6 +114,20 @@ impl TestServer {
         self.process.take().expect("it runs").kill().await;
     }
 
+    /// Writes a file in `home`, and returns its path.
+    pub(crate) fn write(&self, name: &str, text: &str) -> String {
+        let path = self.home.path().join(name);
+        fs::write(&path, text).expect("written");
+        path.display().to_string()
+    }
+
+    /// Returns the advice of `status`, with one line for each finding.
+    pub(crate) async fn advice(&self) -> String {
+        let status: serde_json::Value = self.run("status -o json").await.1.parse().expect("JSON");
+        let texts = status["advice"].as_array().expect("a list").iter();
+        Vec::from_iter(texts.filter_map(|it| it.as_str())).join("\n")
+    }
+
     /// Reads a file in `home`, such as the background process's `stdout` or `stderr`.
     pub(crate) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.home.path().join(name)).unwrap_or_default()

@@ -31,11 +31,13 @@ const RENEWAL_BINDING: &str = "engram:node-renewal";
 /// The binding with which the servers of `engram cluster` call kubelets.
 const KUBELET_CLIENT_BINDING: &str = "engram:kubelet-client";
 /// The keys of `rbac.json`. Order: each role comes before its binding.
-const RBAC_COLLECTIONS: [&str; 4] = [
+const RBAC_COLLECTIONS: [&str; 6] = [
     "clusterroles",
     "clusterrolebindings",
     "namespaces/kube-public/roles",
     "namespaces/kube-public/rolebindings",
+    "namespaces/kube-system/roles",
+    "namespaces/kube-system/rolebindings",
 ];
 
 /// The node on the administrator's machine. It may share the names and addresses of an API server,
@@ -154,6 +156,11 @@ impl ClusterAdmin {
     /// Creates a bootstrap token for a machine that already has the cluster's CA.
     pub async fn create_token(&self, ttl: Duration) -> Result<JoinToken, JoinError> {
         let token = JoinToken::random();
+        self.accept_token(&token, ttl).await.map(|()| token)
+    }
+
+    /// Lets machines join with this token.
+    pub async fn accept_token(&self, token: &JoinToken, ttl: Duration) -> Result<(), JoinError> {
         let end = Clock::SYSTEM.now().checked_add(ttl).unwrap_or(Timestamp::MAX);
         let secret = json!({
             "metadata": {"name": format!("bootstrap-token-{}", token.id)},
@@ -165,8 +172,7 @@ impl ClusterAdmin {
                 "auth-extra-groups": TOKEN_GROUP,
             },
         });
-        self.api.create("/api/v1/namespaces/kube-system/secrets", &secret).await?;
-        Ok(token)
+        self.api.create("/api/v1/namespaces/kube-system/secrets", &secret).await
     }
 
     /// Creates a bootstrap token that includes the CA's digest, and waits until a new machine can

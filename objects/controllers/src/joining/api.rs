@@ -220,14 +220,45 @@ impl ClusterApi {
         if self.exists(path).await? { Err(error) } else { Ok(()) }
     }
 
+    /// Deletes the object that was `found` at this path. *Errors*: it has changed since.
+    pub async fn delete_unchanged(
+        &self,
+        path: &str,
+        found: Option<&Value>,
+    ) -> Result<(), JoinError> {
+        let Some(object) = found else { return Ok(()) };
+        let conditions = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
+        self.call(Method::DELETE, path, &json!({"preconditions": conditions})).await.map(drop)
+    }
+
     pub(super) async fn exists(&self, path: &str) -> Result<bool, JoinError> {
+        Ok(self.find(path).await?.is_some())
+    }
+
+    /// Fetches the object at this path, if it exists.
+    pub async fn find(&self, path: &str) -> Result<Option<Value>, JoinError> {
         match self.get(path).await {
-            Err(JoinError::Rejected(404, _)) => Ok(false),
-            found => found.map(|_| true),
+            Err(JoinError::Rejected(404, _)) => Ok(None),
+            found => found.map(Some),
         }
     }
 
-    pub(super) async fn replace(&self, path: &str, object: &Value) -> Result<(), JoinError> {
+    /// Lists a collection in pages, and returns what `select` makes of each object.
+    pub async fn list<T>(&self, path: &str, select: fn(&Value) -> T) -> Result<Vec<T>, JoinError> {
+        let mut all = Vec::new();
+        let mut next = String::new();
+        loop {
+            let page = self.get(&format!("{path}?limit=50&continue={next}")).await?;
+            all.extend(page["items"].as_array().into_iter().flatten().map(select));
+            next = page["metadata"]["continue"].as_str().unwrap_or_default().to_owned();
+            if next.is_empty() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Replaces the object at this path.
+    pub async fn replace(&self, path: &str, object: &Value) -> Result<(), JoinError> {
         self.call(Method::PUT, path, object).await.map(drop)
     }
 
@@ -240,6 +271,13 @@ impl ClusterApi {
     /// Fetches a path. A response that is not JSON is returned as null.
     pub async fn get(&self, path: &str) -> Result<Value, JoinError> {
         self.call(Method::GET, path, &Value::Null).await
+    }
+
+    /// Fetches the API server's metrics.
+    pub async fn metrics(&self) -> Result<String, JoinError> {
+        let mut request = Request::new(Vec::new());
+        *request.uri_mut() = http::Uri::from_static("/metrics");
+        self.0.request_text(request).await.map_err(|error| root_cause(&error))
     }
 
     pub(super) async fn call(

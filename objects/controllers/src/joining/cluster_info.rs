@@ -24,6 +24,12 @@ pub struct ServerList {
     pub(super) generation: u64,
     /// The servers, ordered by name.
     pub servers: Vec<ListedServer>,
+    /// A number that increases with each restore or recovery.
+    #[serde(default)]
+    pub epoch: i64,
+    /// The names of the built-in parts that nodes do not run.
+    #[serde(default)]
+    pub disabled: Vec<String>,
 }
 
 /// One server of the control plane.

@@ -35,6 +35,10 @@ pub struct ControlPlaneState {
     pub ca_bundle: String,
     /// A number that increases whenever `ca_bundle` changes.
     pub generation: u64,
+    /// A number that increases with each restore or recovery.
+    pub epoch: i64,
+    /// The names of the built-in parts that are turned off, or `None` to keep the published names.
+    pub disabled: Option<Vec<String>>,
 }
 
 /// Reads the state of the control plane. It is called before each approval, so its servers must
@@ -85,8 +89,10 @@ pub async fn admit_nodes(
 async fn publish(admin: &ClusterAdmin, source: &ControlPlaneSource) -> Result<(), JoinError> {
     // Order: the ConfigMap is read first, so that writing an outdated state causes a conflict.
     let mut info = admin.api.get(CLUSTER_INFO).await?;
-    let ControlPlaneState { mut servers, ca_bundle, generation, .. } = source().await?;
-    if ServerList::from_config_map(&info).is_some_and(|list| list.generation > generation) {
+    let ControlPlaneState { mut servers, ca_bundle, generation, epoch, disabled, .. } =
+        source().await?;
+    let published = ServerList::from_config_map(&info);
+    if published.as_ref().is_some_and(|list| list.generation > generation) {
         return Ok(());
     }
     servers.sort();
@@ -95,10 +101,9 @@ async fn publish(admin: &ClusterAdmin, source: &ControlPlaneSource) -> Result<()
     let url = published_endpoint(&info).map(|it| it.server).filter(|url| urls.contains(url));
     let Some(url) = url.or_else(|| urls.into_iter().next()) else { return Ok(()) };
     let kubeconfig = ClusterEndpoint::new(url, ca_bundle.into_bytes()).kubeconfig(&json!({}));
-    let list = ServerList { version: 1, generation, servers };
-    if info["data"]["kubeconfig"] == kubeconfig
-        && ServerList::from_config_map(&info).as_ref() == Some(&list)
-    {
+    let disabled = disabled.or(published.clone().map(|it| it.disabled)).unwrap_or_default();
+    let list = ServerList { version: 1, generation, servers, epoch, disabled };
+    if info["data"]["kubeconfig"] == kubeconfig && published.as_ref() == Some(&list) {
         return Ok(());
     }
     info["data"]["kubeconfig"] = json!(kubeconfig);

@@ -3,7 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use credentials::digest::sha256_hex;
 use rand::Rng as _;
+
+use super::api::ClusterEndpoint;
 
 const ALPHABET: &[u8] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
@@ -22,6 +25,12 @@ impl JoinToken {
         let letter = |_| char::from(ALPHABET[rand::rng().random_range(0..ALPHABET.len())]);
         let generate = |length: usize| -> String { (0..length).map(letter).collect() };
         Self { id: generate(6), secret: generate(16), ca_digest: None }
+    }
+
+    /// Returns a new token for a cluster that will publish this CA file.
+    pub fn generate_for(ca_pem: Vec<u8>) -> Self {
+        let ca_data = ClusterEndpoint::new(String::new(), ca_pem).ca_data;
+        Self { ca_digest: Some(sha256_hex(ca_data.as_bytes())), ..Self::random() }
     }
 
     /// Returns the bearer token that the API server checks, which is `ID.SECRET` without the

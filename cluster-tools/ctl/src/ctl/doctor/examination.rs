@@ -49,8 +49,8 @@ pub(super) struct MemberTests {
 }
 
 impl Examination {
-    /// Samples and tests all members of the cluster.
-    pub(super) async fn collect(global: &Global) -> Self {
+    /// Samples and tests all members of the cluster. A hash reads all of a member's data.
+    pub(super) async fn collect(global: &Global, with_hashes: bool) -> Self {
         let (targets, list_error) = observe::targets(global).await;
         let first =
             join_all(targets.iter().map(|target| sample_member(global, target, &targets))).await;
@@ -60,7 +60,7 @@ impl Examination {
         let statuses = || first.iter().filter_map(|sample| sample.status.as_ref().ok());
         let index = statuses().map(|status| status.raft_index).max().unwrap_or(0);
         let revisions = statuses().filter_map(|status| Some(status.header?.revision));
-        let revision = revisions.min().filter(|_| statuses().count() > 1);
+        let revision = revisions.min().filter(|_| with_hashes && statuses().count() > 1);
         let tests = join_all(first.iter().map(|sample| test_member(global, sample, revision)));
         let (tests, mut certificates) = futures::join!(tests, certificates::fetch(global, &first));
         let earlier = (index, began.elapsed());

@@ -1,6 +1,6 @@
 //! The result of one check of `doctor`.
 
-use super::super::show::{Doc, MapBuilder};
+use proto::admin;
 
 /// The severity of a finding, ordered from least to most severe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,6 +13,11 @@ pub(super) enum DoctorVerdict {
 }
 
 impl DoctorVerdict {
+    pub(super) fn of(finding: &admin::Finding) -> Self {
+        let mut others = [Self::Skipped, Self::Healthy, Self::Warning].into_iter();
+        others.find(|it| it.as_str() == finding.verdict).unwrap_or(Self::Bad)
+    }
+
     pub(super) fn as_str(self) -> &'static str {
         match self {
             Self::Skipped => "skipped",
@@ -69,10 +74,6 @@ impl Finding {
         self
     }
 
-    pub(super) fn needs_attention(&self) -> bool {
-        self.verdict > DoctorVerdict::Healthy
-    }
-
     /// Merges the findings for several members into one that has the worst verdict and the evidence
     /// of every part that is not OK. The result is OK only if at least one part is OK; its evidence
     /// then starts with `ok_evidence`.
@@ -88,12 +89,12 @@ impl Finding {
         Self { check, verdict, evidence, next: worst.find_map(|part| part.next) }
     }
 
-    pub(super) fn document(&self) -> Doc {
-        MapBuilder::new()
-            .with("check", self.check)
-            .with("verdict", self.verdict.as_str())
-            .with("evidence", &self.evidence)
-            .with_nonempty("next", self.next.clone())
-            .into()
+    pub(super) fn into_message(self) -> admin::Finding {
+        admin::Finding {
+            check: self.check.to_owned(),
+            verdict: self.verdict.as_str().to_owned(),
+            evidence: self.evidence,
+            next: self.next.unwrap_or_default(),
+        }
     }
 }

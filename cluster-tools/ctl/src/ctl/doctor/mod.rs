@@ -12,77 +12,68 @@ mod examination;
 mod finding;
 mod following;
 mod membership;
+mod output;
 mod replication;
 mod reported;
 mod storage;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::json;
 
 use super::global::Global;
-use super::show::{self, Doc, MapBuilder};
+use super::local::{Diagnosis, StoreAccess};
 use crate::ToolError;
 use examination::Examination;
-use finding::{DoctorVerdict, Finding};
+use finding::Finding;
 pub use reported::examine;
 
-const CERTIFICATE_DAYS: u32 = 30;
+pub(super) const CERTIFICATE_DAYS: u32 = 30;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Options of `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
     /// Warn about certificates that expire within this many days.
     #[arg(long, default_value_t = CERTIFICATE_DAYS)]
-    certificate_days: u32,
+    pub(super) certificate_days: u32,
     /// Show only warnings and faults.
     #[arg(long, short)]
     quiet: bool,
+    /// Also write a new file for a bug report, without secrets and stored values.
+    #[arg(long, value_name = "FILE")]
+    pub(super) bundle: Option<PathBuf>,
 }
 
 pub(crate) async fn run(global: &Global, doctor: Doctor) -> Result<(), ToolError> {
     let mut with_short_timeout = global.clone();
-    with_short_timeout.command_timeout = global.command_timeout.min(Duration::from_secs(3));
+    with_short_timeout.command_timeout = global.command_timeout.min(REQUEST_TIMEOUT);
     with_short_timeout.dialing.request_timeout = Some(with_short_timeout.command_timeout);
-    let examination = Examination::collect(&with_short_timeout).await;
-    let findings =
-        run_checks(&examination, jiff::Timestamp::now().as_second(), doctor.certificate_days);
-    let worst =
-        findings.iter().map(|finding| finding.verdict).fold(DoctorVerdict::Healthy, Ord::max);
-    let displayed: Vec<_> =
-        findings.iter().filter(|found| !doctor.quiet || found.needs_attention()).collect();
-    global.output.show(
-        || {
-            MapBuilder::new()
-                .with("verdict", worst.as_str())
-                .with("findings", Doc::list(displayed.iter().copied(), Finding::document))
-                .into()
-        },
-        || displayed.iter().map(|finding| finding.line()).collect::<String>().into(),
-        || {
-            let text: String = displayed.iter().map(|finding| finding.text()).collect();
-            format!("{text}\n{}\n", summary(&findings, worst))
-        },
-    )?;
-    match worst.exit_code() {
-        0 => Ok(()),
-        code => Err(ToolError::Verdict(code)),
-    }
+    doctor
+        .report(&global.output, diagnose(&with_short_timeout, true, doctor.certificate_days).await)
 }
 
-fn summary(findings: &[Finding], worst: DoctorVerdict) -> String {
-    let count = |verdict| findings.iter().filter(|found| found.verdict == verdict).count();
-    let (warnings, bad) = (count(DoctorVerdict::Warning), count(DoctorVerdict::Bad));
-    let all = findings.len();
-    let skipped = match count(DoctorVerdict::Skipped) {
-        0 => String::new(),
-        skipped => format!(", {skipped} skipped"),
-    };
-    match worst {
-        DoctorVerdict::Healthy => format!("{all} checks: no problems found{skipped}"),
-        _ => format!("{all} checks: {bad} need urgent attention, {warnings} warnings{skipped}"),
+/// Runs the checks of `doctor` on the store of an `engram cluster`.
+pub async fn examine_store(store: StoreAccess, with_hashes: bool) -> Result<Diagnosis, ToolError> {
+    Ok(diagnose(&Global::for_store(store, REQUEST_TIMEOUT)?, with_hashes, CERTIFICATE_DAYS).await)
+}
+
+async fn diagnose(global: &Global, with_hashes: bool, certificate_days: u32) -> Diagnosis {
+    let examination = Examination::collect(global, with_hashes).await;
+    let findings = run_checks(&examination, jiff::Timestamp::now().as_second(), certificate_days);
+    let members = examination.responding().map(|(sample, status, _)| {
+        json!({
+            "name": sample.name(), "etcd_version": status.version,
+            "quota_bytes": status.db_size_quota, "metrics": sample.metrics,
+        })
+    });
+    Diagnosis {
+        findings: findings.into_iter().map(Finding::into_message).collect(),
+        details: json!({"members": Vec::from_iter(members)}),
     }
 }
 
@@ -112,21 +103,4 @@ fn run_checks(examination: &Examination, now_s: i64, certificate_days: u32) -> V
         .chain(backup::check(examination))
         .chain(following::check(examination))
         .collect()
-}
-
-impl Finding {
-    /// Formats the finding for the `simple` output format: one line of tab-separated fields.
-    fn line(&self) -> String {
-        let next = self.next.as_deref().unwrap_or_default();
-        format!("{}\t{}\t{}\t{next}\n", self.verdict.as_str(), self.check, self.evidence)
-    }
-
-    fn text(&self) -> String {
-        let next = match &self.next {
-            Some(next) => format!("\n          next: {next}"),
-            None => String::new(),
-        };
-        let evidence = show::text::safe_lines(self.evidence.as_bytes());
-        format!("{:<8}  {}: {evidence}{next}\n", self.verdict.as_str().to_uppercase(), self.check)
-    }
 }

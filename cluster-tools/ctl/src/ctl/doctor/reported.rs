@@ -34,13 +34,10 @@ pub fn examine(members: &[MemberOverview], silent: &[u64]) -> Vec<Finding> {
         ..Examination::default()
     };
     let findings = run_checks(&examination, jiff::Timestamp::now().as_second(), CERTIFICATE_DAYS);
-    let findings =
-        findings.into_iter().filter(|it| it.verdict != DoctorVerdict::Skipped).map(|it| Finding {
-            check: it.check.to_owned(),
-            verdict: it.verdict.as_str().to_owned(),
-            evidence: it.evidence,
-            next: it.next.unwrap_or_default(),
-        });
+    let findings = findings
+        .into_iter()
+        .filter(|it| it.verdict != DoctorVerdict::Skipped)
+        .map(|it| it.into_message());
     findings.collect()
 }
 

@@ -119,7 +119,7 @@ fn findings(fault: FaultSetup) -> Vec<Finding> {
 fn assert_reports(cases: &[(FaultSetup, &str, &str)]) {
     for (fault, expected, text) in cases {
         let mut found = findings(*fault);
-        found.retain(Finding::needs_attention);
+        found.retain(|it| it.verdict > DoctorVerdict::Healthy);
         let lines: String = found.iter().map(Finding::line).collect();
         let checks = found.iter().map(|it| format!("{} {}", it.verdict.as_str(), it.check));
         assert_eq!(checks.collect::<Vec<_>>().join(", "), *expected, "{text}:\n{lines}");

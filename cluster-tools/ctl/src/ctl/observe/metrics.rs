@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 /// All series from one scrape, indexed by metric name.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, serde::Serialize)]
 pub(crate) struct ScrapedMetrics {
     series: BTreeMap<String, Vec<Series>>,
 }
 
 /// One series of a metric: its labels and its value.
-#[derive(Debug)]
+#[derive(Debug, serde::Serialize)]
 pub(crate) struct Series {
     /// The unparsed labels, which are the text between the braces.
     labels: String,

@@ -75,10 +75,3 @@ async fn deleting_all_keys_does_not_hide_any_server() {
         .await;
     assert_eq!(wait_for_status(&first, 3, 2).await["servers"][2]["state"], "down");
 }
-
-#[tokio::test]
-async fn status_reports_a_store_without_authentication() {
-    let [server] = start_store().await;
-    server.ctl("auth disable").await;
-    assert_status_shows(&server, &["degraded", "engram ctl auth enable"]).await;
-}

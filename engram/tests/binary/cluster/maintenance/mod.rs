@@ -1,6 +1,7 @@
 //! Tests the commands that inspect and repair a cluster.
 
 mod adoption;
+mod advice;
 mod backups;
 mod full_disk;
 mod membership;
@@ -34,7 +35,7 @@ async fn wait_for_status(server: &TestServer, code: i32, ready: u64) -> Value {
 async fn assert_status_shows(server: &TestServer, texts: &[&str]) {
     let (_, table) = server.run("status").await;
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");
-    let flowing = table.split_whitespace().collect::<Vec<_>>().join(" ");
+    let flowing = table.split_whitespace().filter(|it| *it != "\\").collect::<Vec<_>>().join(" ");
     for text in texts {
         assert!(flowing.contains(text), "no {text:?} in:\n{table}");
     }

@@ -1,0 +1,101 @@
+//! The list of findings that `status`, `engram ctl --local doctor` and the console share.
+
+use proto::admin::Finding;
+
+use crate::folder::ServerFolder;
+
+/// The store's checks that the checks of the servers replace, because their advice would bypass
+/// `engram cluster`.
+const REPLACED_CHECKS: [&str; 8] =
+    ["backup", "certificates", "clocks", "leader", "learners", "members", "quorum", "versions"];
+
+#[derive(Default)]
+pub(super) struct Findings(pub(super) Vec<Finding>);
+
+impl Findings {
+    /// Adds faults that make the cluster unhealthy.
+    pub(super) fn fail(&mut self, check: &str, texts: impl IntoIterator<Item = String>) {
+        texts.into_iter().for_each(|text| self.add(check, "bad", text));
+    }
+
+    /// Adds findings that need attention, but do not affect the servers yet.
+    pub(super) fn warn(&mut self, check: &str, texts: impl IntoIterator<Item = String>) {
+        texts.into_iter().for_each(|text| self.add(check, "warning", text));
+    }
+
+    /// Reports that a check has passed, unless it has a finding.
+    pub(super) fn pass(&mut self, check: &str, text: String) {
+        if !self.has(check) {
+            self.add(check, "ok", text);
+        }
+    }
+
+    pub(super) fn add(&mut self, check: &str, verdict: &str, evidence: String) {
+        self.0.push(Finding {
+            check: check.into(),
+            verdict: verdict.into(),
+            evidence,
+            next: String::new(),
+        });
+    }
+
+    pub(super) fn has(&self, check: &str) -> bool {
+        self.0.iter().any(|it| it.check == check)
+    }
+
+    /// Adds the findings of the store's own checks, with the advice that suits a cluster.
+    pub(super) fn add_store(&mut self, findings: Vec<Finding>, quota_bytes: Option<i64>) {
+        let raise = quota_bytes.map(|bytes| {
+            let setting = format!("store-arg=quota-backend-bytes={}", bytes.saturating_mul(2));
+            format!("delete data, or run `engram cluster settings apply --set {setting}`")
+        });
+        for mut it in findings.into_iter().filter(|it| !REPLACED_CHECKS.contains(&&*it.check)) {
+            it.next = match (&*it.check, &raise) {
+                _ if it.next.is_empty() => it.next,
+                _ if it.next.contains("member replace") => {
+                    "a damaged server repairs itself: see `engram ctl repair status`".to_owned()
+                }
+                ("quota", Some(raise)) => raise.clone(),
+                ("alarms", Some(raise)) if it.next.contains("disarm") => {
+                    format!("{raise}; then run `engram ctl alarm disarm`")
+                }
+                _ => it.next,
+            };
+            self.0.push(it);
+        }
+    }
+
+    /// Points the commands in the advice at the server of this folder.
+    pub(super) fn localize(&mut self, folder: &ServerFolder) {
+        let mut commands = vec![("engram ctl ", "engram ctl --local ".to_owned())];
+        if !ServerFolder::from_environment().is_ok_and(|it| it.0 == folder.0) {
+            let path = format!("'{}'", folder.to_string().replace('\'', r"'\''"));
+            commands[0].1 = format!("engram ctl --local={path} ");
+            // A join belongs on a new machine.
+            for command in [
+                "`engram cluster recover",
+                "`engram cluster run",
+                "`engram cluster remove",
+                "`engram cluster settings",
+                "`engram cluster token",
+            ] {
+                commands.push((command, format!("{command} --data-dir={path}")));
+            }
+        }
+        for text in self.0.iter_mut().flat_map(|it| [&mut it.evidence, &mut it.next]) {
+            for (general, local) in &commands {
+                *text = text.replace(general, local);
+            }
+        }
+    }
+
+    /// Returns the faults and then the warnings, as sentences.
+    pub(super) fn list_advice(&self) -> Vec<String> {
+        let with = |verdict| self.0.iter().filter(move |it| it.verdict == verdict);
+        let texts = with("bad").chain(with("warning")).map(|it| match it.next.is_empty() {
+            true => it.evidence.clone(),
+            false => format!("Store ({}): {}. Next: {}.", it.check, it.evidence, it.next),
+        });
+        texts.collect()
+    }
+}

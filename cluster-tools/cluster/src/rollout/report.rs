@@ -1,0 +1,110 @@
+//! Collects the settings of the running servers, and compares them. This needs no quorum.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::task::block_in_place;
+use tokio::time::timeout;
+
+use super::origins::describe_ignored;
+use crate::context::{ServerContext, StartStage};
+use crate::folder::LocalServer;
+use crate::management::CONNECT_TIMEOUT;
+use crate::roster::join_names;
+use crate::settings::ServerRecord;
+use crate::shared_settings::SharedSettings;
+
+pub(crate) const REPORT_CALL: &str = "v1/settings";
+/// The file in `pki/` with the reason why the last trial failed.
+pub(super) const FAILURE_FILE: &str = "trial-failure";
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SettingsReport {
+    server_id: String,
+    pub(super) run_id: u64,
+    /// Whether the server serves clients, has saved its settings, and plans no restart.
+    pub(super) is_settled: bool,
+    pub(crate) running: SharedSettings,
+    /// The shared settings of the next start, or the reason why they cannot be read.
+    pub(super) pending: Result<SharedSettings, String>,
+    /// Whether any setting or policy file has changed since the start.
+    pub(crate) is_edited: bool,
+    /// The reason why this run, or the last trial, did not become ready.
+    pub(super) failure: Option<String>,
+    ignored: Vec<String>,
+}
+
+impl SettingsReport {
+    /// Serves [`REPORT_CALL`].
+    pub(crate) fn new(context: &ServerContext) -> Self {
+        let ServerContext { local, settings, .. } = context;
+        let pending = block_in_place(|| local.state.given.resolve());
+        let has_leader = context.member.get().is_some_and(|it| it.leadership().leader.is_some());
+        let failure = std::fs::read_to_string(local.folder.pki().pki_folder().join(FAILURE_FILE));
+        Self {
+            server_id: local.state.server.id.clone(),
+            run_id: settings.id,
+            is_settled: context.has_reached(StartStage::Ready)
+                && has_leader
+                && !context.shutdown.is_cancelled()
+                && settings.changing.try_lock().is_ok(),
+            running: settings.running.shared(),
+            is_edited: pending.as_ref().is_ok_and(|it| *it != settings.running),
+            pending: pending.map(|it| it.shared()).map_err(|error| format!("{error:#}")),
+            failure: failure.ok().or(settings.failure.get().cloned()),
+            ignored: block_in_place(|| describe_ignored(&local.state)),
+        }
+    }
+
+    pub(super) async fn fetch(local: &LocalServer, server: &ServerRecord) -> Result<Self> {
+        let fetching = async {
+            let call = local.call::<Self>(server.api_address(), REPORT_CALL, &());
+            let report = timeout(2 * CONNECT_TIMEOUT, call).await??;
+            (report.server_id == server.id).then_some(report).context("it has been replaced")
+        };
+        fetching.await.with_context(|| format!("cannot read the settings of {}", server.name))
+    }
+
+    /// Describes the local settings that do not apply, or that other servers cannot get.
+    pub(crate) fn describe_warnings(&self, name: &str) -> Vec<String> {
+        let mut warnings = self.ignored.clone();
+        let edited = self.pending.iter().flat_map(|it| it.list_differences(&self.running));
+        let edited = Vec::from_iter(edited).join(", ");
+        if !edited.is_empty() {
+            warnings.push(format!(
+                "{edited} has been edited on {name} since its start. To change all servers, run \
+                 `engram cluster settings apply` on {name}."
+            ));
+        }
+        let incomplete = self.running.check_complete().err();
+        warnings.extend(incomplete.map(|error| format!("On {name}, {error}.")));
+        warnings
+    }
+}
+
+/// Returns the reports of these servers, in their order.
+pub(crate) async fn collect_reports(
+    local: &LocalServer,
+    servers: &[ServerRecord],
+) -> Vec<Result<SettingsReport>> {
+    join_all(servers.iter().map(|server| SettingsReport::fetch(local, server))).await
+}
+
+/// Describes each setting that differs between the servers.
+pub(crate) fn describe_differences(all: &[(&ServerRecord, SharedSettings)]) -> Vec<String> {
+    let names = BTreeSet::from_iter(all.iter().flat_map(|it| it.1.list_differences(&all[0].1)));
+    let describe = |name: &str| {
+        let mut rest = Vec::from_iter(all);
+        let mut groups = Vec::new();
+        while let Some(&(_, first)) = rest.first().as_ref() {
+            let value = first.describe(name);
+            let setting = first.0.get(name).cloned();
+            let equal = rest.extract_if(.., |it| it.1.0.get(name) == setting.as_ref());
+            groups.push(format!("{value} on {}", join_names(equal.map(|it| it.0))));
+        }
+        format!("{name} differs: {}.", groups.join("; "))
+    };
+    names.into_iter().map(describe).collect()
+}

@@ -1,0 +1,143 @@
+//! Tests the diagnosis, and runs its advice in a shell exactly as it is printed.
+
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
+
+use super::super::rig::start_cluster;
+use super::*;
+
+/// Returns a shell command for an operator who has set no variable for the cluster.
+fn shell(server: &TestServer, line: &str) -> Command {
+    let mut shell = command("/bin/sh".as_ref(), &["-c", line]);
+    let folder = engram().parent().expect("a folder").display();
+    shell.env("PATH", format!("{folder}:/usr/bin:/bin")).current_dir(server.home.path());
+    shell
+}
+
+/// Waits until `status` prints a command with this word, and returns it with its line breaks.
+async fn find_command(server: &TestServer, word: &str) -> String {
+    let status = format!("engram cluster status --data-dir {}", server.folder().display());
+    let mut found = None;
+    wait_until(&format!("advice with {word}"), async || {
+        let (_, text) = run_combined(&mut shell(server, &status)).await;
+        let mut commands = text.split('`').skip(1).step_by(2);
+        found = commands.find(|it| it.split_whitespace().any(|it| it == word)).map(str::to_owned);
+        found.is_some()
+    })
+    .await;
+    found.expect("found")
+}
+
+/// Runs the advice in a terminal, and confirms its plan.
+async fn follow(server: &TestServer, word: &str) {
+    let advice = find_command(server, word).await;
+    let mut terminal = shell(server, r#"echo y | script -qec "$ADVICE" /dev/null"#);
+    let (code, text) = run_combined(terminal.env("ADVICE", &advice)).await;
+    assert_eq!(code, 0, "{advice}:\n{text}");
+}
+
+#[tokio::test]
+async fn advice_for_a_stopped_server_a_dead_server_and_a_lost_quorum_works_as_printed() {
+    let [first, mut second, mut third] = start_store().await;
+    second.kill().await;
+    let mut start = shell(&second, &format!("exec {}", find_command(&second, "run").await));
+    let child = start.stderr(std::process::Stdio::null()).spawn().expect("it starts");
+    second.process = Some(Server { child, port: second.port + 1 });
+    wait_for_status(&first, 0, 3).await;
+    let save = "engram ctl --local=cluster snapshot save saved";
+    assert_eq!(run_combined(&mut shell(&first, save)).await.0, 0);
+    third.kill().await;
+    follow(&first, "remove").await;
+    wait_for_status(&first, 0, 2).await;
+    second.kill().await;
+    follow(&first, "recover").await;
+    wait_for_status(&first, 0, 1).await;
+}
+
+#[tokio::test]
+async fn advice_for_disabled_authentication_and_a_full_store_works_as_printed() {
+    let [server] = start_cluster("--store-arg=quota-backend-bytes=2000000").await;
+    server.ctl("auth disable").await;
+    assert_status_shows(&server, &["degraded", "engram ctl --local auth enable"]).await;
+    follow(&server, "auth").await;
+    wait_for_status(&server, 0, 1).await;
+    let put = format!("put key {}", "x".repeat(100_000));
+    for _ in 0..20 {
+        server.ctl_as("store-admin.pem", &put).await;
+    }
+    wait_for_status(&server, 3, 0).await;
+    follow(&server, "apply").await;
+    follow(&server, "disarm").await;
+    wait_for_status(&server, 0, 1).await;
+    server.ctl(&put).await;
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn status_doctor_and_console_all_report_a_kubelet_that_cannot_be_reached() {
+    let [server] = start_cluster("--controllers-arg=node-monitor-grace-period=1h").await;
+    let port = free_ports();
+    let node = serde_json::json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "w"},
+    "status": {
+        "conditions": [{"type": "Ready", "status": "True"}],
+        "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
+        "daemonEndpoints": {"kubeletEndpoint": {"Port": port + 100}},
+    }});
+    server.kubectl().ok(&format!("create -f {}", server.write("w.json", &node.to_string()))).await;
+    let finding = "s1 cannot reach the kubelet of w";
+    assert!(server.advice().await.contains(finding));
+    let (code, text) = run_combined(&mut shell(&server, "engram ctl --local=cluster doctor")).await;
+    assert!(code != 0 && text.contains(finding) && text.contains("alarms"), "{text}");
+
+    let line = format!("exec engram ctl --local=cluster console --port={port}");
+    let mut console = shell(&server, &line)
+        .env("ETCDCTL_ENDPOINTS", format!("127.0.0.1:{}", port + 100))
+        .spawn()
+        .expect("it starts");
+    let mut lines = BufReader::new(console.stdout.take().expect("piped")).lines();
+    let url = lines.next_line().await.expect("text").expect("a URL");
+    let request = format!(
+        "POST /{}/v3/engram/overview HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n",
+        url.split('/').nth(3).expect("a secret")
+    );
+    wait_until(finding, async || exchange(connect(port).await, &request).await.contains(finding))
+        .await;
+}
+
+#[tokio::test]
+async fn bundle_has_all_sections_but_no_secret_or_stored_value() {
+    let mut server = TestServer::new("s1");
+    let flags = format!(
+        "--apiserver-arg=token-auth-file={} --store-arg=log-outputs={} \
+         --store-arg=discovery-password=HIDDEN-password",
+        server.write("tokens.csv", "HIDDEN-token,ann,1"),
+        server.write("log", "{\"level\":\"warn\",\"msg\":\"earlier\",\"error\":\"HIDDEN\"}\n"),
+    );
+    server.start(&format!("init {} {flags}", server.flags())).await;
+    server.ctl("put HIDDEN-key HIDDEN-value").await;
+    let manifest = "{apiVersion: v1, kind: Secret, metadata: {name: a, labels: {a: HIDDEN label}}}";
+    std::fs::create_dir_all(server.folder().join("manifests")).expect("created");
+    server.write("cluster/manifests/a.yaml", &format!("---\n{manifest}"));
+    wait_until("the manifest", async || server.advice().await.contains("HIDDEN label")).await;
+    let line = "engram ctl --local=cluster doctor --bundle";
+    run_combined(&mut shell(&server, &format!("{line} running"))).await;
+    let bundle = server.read("running");
+    for text in [
+        "\"version\"",
+        "token-auth-file",
+        "\"manifests\"",
+        "etcd_server_has_leader",
+        "apiserver_request_total",
+        "ready to serve",
+    ] {
+        assert!(bundle.contains(text), "no {text}");
+    }
+    assert_eq!(bundle.lines().find(|it| it.contains("HIDDEN") || it.contains("PRIVATE")), None);
+    server.kill().await;
+    let (_, text) =
+        run_combined(&mut shell(&server, &format!("{line} stopped; {line} running"))).await;
+    assert!(
+        text.contains("exists already") && server.read("stopped").contains("is down"),
+        "{text}"
+    );
+}

@@ -1,0 +1,196 @@
+//! Tests how the servers share, compare and change their settings.
+
+use std::fs;
+
+use super::rig::{TestServer, start_cluster};
+use crate::support::*;
+
+const QUOTA: &str = "store-arg=quota-backend-bytes";
+const APPLY: &str = "settings apply --yes";
+
+async fn assert_quota(server: &TestServer, bytes: &str) {
+    let status = server.ctl("endpoint status -w json").await;
+    assert!(status.contains(&format!(":{bytes}")), "{}: {status}", server.name);
+}
+
+async fn assert_shows(server: &TestServer, row: &str) {
+    let table = server.ok("settings").await;
+    assert!(Vec::from_iter(table.split_whitespace()).join(" ").contains(row), "{table}");
+}
+
+fn count_restarts(server: &TestServer) -> usize {
+    server.read("stderr").matches("engram: the server restarts").count()
+}
+
+async fn join(name: &str, through: &TestServer, flags: &str) -> TestServer {
+    let mut server = TestServer::new(name);
+    server.start(&format!("{} {} {flags}", through.invite().await, server.flags())).await;
+    server
+}
+
+#[tokio::test]
+#[ignore = "needs kubectl"]
+async fn joined_and_restored_servers_enforce_the_policy_without_having_its_files() {
+    let files = TestServer::new("files");
+    files.write(
+        "pods.yaml",
+        "apiVersion: pod-security.admission.config.k8s.io/v1\nkind: PodSecurityConfiguration\n\
+         defaults: {enforce: baseline}",
+    );
+    let policy = files.write(
+        "admission.yaml",
+        "apiVersion: apiserver.config.k8s.io/v1\nkind: AdmissionConfiguration\n\
+         plugins: [{name: PodSecurity, path: pods.yaml}]",
+    );
+    let flags =
+        format!("--tls-san=k8s.example --apiserver-arg=admission-control-config-file={policy}");
+    let [first] = start_cluster(&flags).await;
+    drop(files);
+    let assert_policy = async |server: &TestServer| {
+        let run = "--tls-server-name=k8s.example run p --image=x:1 --privileged";
+        let (_, text) = server.kubectl().run(run).await;
+        assert!(text.contains("violates PodSecurity"), "{text}");
+    };
+    let second = join("s2", &first, "").await;
+    assert_policy(&second).await;
+    assert_shows(&second, "tls-san cluster cluster k8s.example").await;
+    assert_shows(&first, "tls-san cluster flag k8s.example").await;
+    let record = first.ctl("get /engram/cluster/settings --print-value-only").await;
+    let record: serde_json::Value = record.parse().expect("JSON");
+    let data = go_text::base64::decode(record["data"].as_str().expect("text")).expect("base64");
+    assert!(!String::from_utf8_lossy(&data).contains("k8s.example"));
+
+    let mut restored = TestServer::new("s3");
+    second.ok(&format!("backup {}", restored.write("saved", ""))).await;
+    for mut server in [first, second] {
+        server.kill().await;
+    }
+    restored.start(&format!("restore saved --yes {}", restored.flags())).await;
+    assert_policy(&restored).await;
+}
+
+#[tokio::test]
+async fn change_is_validated_first_and_outlasts_restarts_and_older_flags() {
+    let flags = format!("--store-only --{QUOTA}=111000000");
+    let mut servers = start_cluster::<3>(&flags).await;
+    for (change, message) in [
+        ("store-arg=quota-backend-byte=1", "would not start"),
+        ("store-arg=client-crl-file=/missing", "cannot share /missing"),
+        ("store-arg=leader-priority=1", "one machine"),
+        ("tls-sann=a", "did you mean"),
+    ] {
+        servers[1].fails(&format!("{APPLY} --set {change}"), message).await;
+    }
+    let change = format!("{APPLY} --set {QUOTA}=222000000");
+    assert!(servers[1].ok(&format!("{change} --dry-run")).await.contains("111000000 -> 222"));
+    for _ in 0..2 {
+        servers[1].ok(&change).await;
+        assert_eq!(servers.each_ref().map(count_restarts), [1, 1, 1]);
+    }
+    servers[0].kill().await;
+    servers[1].fails(&format!("{APPLY} --unset {QUOTA}"), "needs all servers").await;
+    servers[0].start(&format!("init {} {flags}", servers[0].flags())).await;
+    for server in &servers {
+        assert_quota(server, "222000000").await;
+    }
+    servers[2].ok(&format!("{APPLY} --unset {QUOTA}")).await;
+    assert_quota(&servers[0], "2147483648").await;
+}
+
+#[tokio::test]
+async fn change_stops_at_the_first_server_that_is_not_ready_which_returns_to_its_settings() {
+    let [first, second] = start_cluster("").await;
+    let tokens = second.write("tokens.csv", "a token without a user");
+    let change = format!("{APPLY} --set apiserver-arg=token-auth-file={tokens}");
+    second.fails(&change, "has returned to its earlier settings").await;
+    wait_until("health", async || second.run("status").await.0 == 0).await;
+    assert_eq!([&first, &second].map(count_restarts), [2, 0]);
+    assert!(!first.ok("settings").await.contains("token-auth-file"));
+    second.write("tokens.csv", "secret,ann,1");
+    second.ok(&change).await;
+    assert_shows(&first, "cluster cluster token-auth-file").await;
+    second.write("tokens.csv", "other,ann,1");
+    assert!(second.ok(&format!("{APPLY} --dry-run")).await.contains("Restart s1"));
+}
+
+#[tokio::test]
+async fn concurrent_changes_never_restart_two_servers_at_once() {
+    let servers = start_cluster::<3>("--store-only").await;
+    let [one, other] = ["a", "b"].map(|name| format!("{APPLY} --set tls-san={name}"));
+    let count_down = || {
+        let is_down = |it: &&TestServer| {
+            let log = it.read("stderr");
+            log.rfind(r#""stopping""#) > log.rfind("ready to serve client requests")
+        };
+        // A server that is down in both passes was down while the others were read.
+        Vec::from_iter(servers.iter().filter(is_down)).into_iter().filter(is_down).count()
+    };
+    tokio::select! {
+        _ = async { tokio::join!(servers[0].run(&one), servers[2].run(&other)) } => {}
+        () = wait_until("the end", async || count_down() > 1) => panic!("two servers are down"),
+    }
+    servers[0].ok(&one).await;
+    assert!(!servers[1].advice().await.contains("differs"));
+}
+
+#[tokio::test]
+async fn local_edit_needs_no_quorum_and_is_reported_until_the_servers_agree() {
+    let mut first = TestServer::new("s1");
+    let path = first.write("c.yaml", "store-arg: [quota-backend-bytes=111000000]");
+    first.start(&format!("init --store-only --config={path} {}", first.flags())).await;
+    let mut second = join("s2", &first, &format!("--config={path}")).await;
+    fs::write(&path, "store-arg: [quota-backend-byte=1]").expect("written");
+    first.fails("status", "s2 would not start again").await;
+    fs::write(&path, "").expect("written");
+    assert!(first.advice().await.contains("has been edited on s2"));
+    // Without the second server, there is no quorum.
+    second.stop().await;
+    second.start("run").await;
+    let advice = first.advice().await;
+    assert!(
+        advice.contains(&format!("{QUOTA} differs: 111000000 on s1; not set on s2")),
+        "{advice}"
+    );
+    second.fails(&format!("{APPLY} --set tls-san=a"), "also differ in").await;
+    // The record chooses no winner, and a joining server gets it through any server.
+    let third = join("s3", &second, "").await;
+    assert_quota(&third, "111000000").await;
+    second.ok(&format!("{APPLY} --recorded")).await;
+    assert_quota(&second, "111000000").await;
+    fs::write(&path, "store-arg: [quota-backend-bytes=333000000]").expect("written");
+    first.ok(APPLY).await;
+    assert_quota(&third, "333000000").await;
+    assert!(!first.advice().await.contains(QUOTA));
+}
+
+#[tokio::test]
+async fn line_of_the_file_that_a_stored_flag_hides_is_reported() {
+    let mut server = TestServer::new("s1");
+    let path = server.write("c.yaml", "store-arg: [max-txn-ops=7]");
+    let flags = format!("--config={path} --store-arg=log-level=info {}", server.flags());
+    server.start(&format!("init --store-only {flags}")).await;
+    assert!(server.advice().await.contains("s1 ignores store-arg: max-txn-ops=7"));
+}
+
+#[tokio::test]
+async fn removed_flag_stays_removed_when_its_file_is_deleted() {
+    let files = TestServer::new("files");
+    let setting = "apiserver-arg=token-auth-file";
+    let [mut server] = start_cluster(&format!("--{setting}={}", files.write("t", "a,b,1"))).await;
+    server.ok(&format!("{APPLY} --unset {setting}")).await;
+    drop(files);
+    server.stop().await;
+    server.start("run").await;
+    assert!(!server.ok("settings").await.contains("token-auth-file"));
+}
+
+#[tokio::test]
+async fn replacement_gets_the_settings_that_were_changed_while_its_predecessor_was_dead() {
+    let [mut first, mut second, mut dead] = start_cluster("--store-only").await;
+    dead.kill().await;
+    for (server, name) in [(&mut first, "a"), (&mut second, "b")] {
+        server.stop().await;
+        server.start(&format!("init --{QUOTA}=111000000 --tls-san={name}")).await;
+    }
+    assert_quota(&join("s3", &first, "--replace=s3 --yes").await, "111000000").await;
+}
