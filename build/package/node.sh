@@ -1,6 +1,6 @@
 # shellcheck shell=bash disable=SC2154 # build/package.sh sets the variables.
-# The Debian package engram-node. It has no postinst: its files trigger that of the package engram, so that an upgrade of both
-# packages restarts each service once.
+# The Debian package engram-node. Its postinst restarts nothing: its files trigger that of the package engram, so that an upgrade of
+# both packages restarts each service once.
 
 pack_node() {
   local root=$work/node programs=${ENGRAM_CACHE:-$HOME/.cache/engram}/node-package architecture file
@@ -8,7 +8,7 @@ pack_node() {
   architecture=$(dpkg --print-architecture)
   file=$dist/engram-node_${version}_$architecture.deb
   build/fetch.sh node-package
-  install -D -t "$root/usr/lib/engram/node" "$programs"/bin/{kubelet,kube-proxy,coredns}
+  install -D -t "$root/usr/lib/engram/node" "$programs"/bin/{kubectl,kubelet,kube-proxy,coredns}
   install -D -m 644 -t "$root/usr/share/doc/engram-node" build/package/node/copyright "$programs/THIRD-PARTY-LICENSES"
   mkdir -p "$units/engram-cluster.service.d"
   cat build/package/{node/engram-node.service,units/node.conf} >"$units/engram-node.service"
@@ -17,7 +17,7 @@ pack_node() {
     print_cluster_restrictions |
       sed -E 's/=(yes|strict|read-only)$/=no/; t; s/=invisible/=default/; t; s/=CAP_.*/=~/; t; s/=.*/=/'
   } >"$units/engram-cluster.service.d/10-node.conf"
-  install -D -t "$root/DEBIAN" build/package/node/{prerm,postrm}
+  install -D -t "$root/DEBIAN" build/package/node/{postinst,prerm,postrm}
   deb_describe "$root" "$architecture" <build/package/node/control
   dpkg-deb --root-owner-group "-Z$deb_compression" --build "$root" "$file" >/dev/null
   printf 'package: %s (%d MB)\n' "$file" $(($(stat -c %s "$file") / 1000000))
