@@ -9,7 +9,7 @@ system_packages() {
     # The last four are for the suites.
     node) echo containerd runc containernetworking-plugins iptables conntrack iproute2 catatonit busybox-static procps curl jq ;;
     bench) type strace &>/dev/null || echo strace ;;
-    haproxy) echo dpkg-dev ;;
+    haproxy | last-packages) echo dpkg-dev ;;
     debian-system) echo mmdebstrap ;;
     qemu) [ "$(uname -m)" != x86_64 ] || echo qemu-system-x86 e2fsprogs ;;
     addons) echo jq openssl iptables ipset libpq5 libxml2 libreadline8 libestr0 libfastjson4 ;;
@@ -110,9 +110,10 @@ get_node_package() {
   flags="-s -X k8s.io/component-base/version.gitVersion=$(go -C rig/peers/kubernetes list -m -f '{{.Version}}' k8s.io/kubernetes)"
   mkdir -p "$home"
   "$root/build/package/go-licences.sh" rig/peers/kubernetes $commands/kubelet rig/peers/node $commands/kube-proxy rig/peers/node . \
-    >"$home/THIRD-PARTY-LICENSES"
+    rig/peers/kubernetes $commands/kubectl >"$home/THIRD-PARTY-LICENSES"
   provides "$home/THIRD-PARTY-LICENSES"
   go_build "$home/bin/kubelet" rig/peers/kubernetes -ldflags "$flags" $commands/kubelet
+  go_build "$home/bin/kubectl" rig/peers/kubernetes -ldflags "$flags" $commands/kubectl
   go_build "$home/bin/kube-proxy" rig/peers/node -ldflags "$flags" $commands/kube-proxy
   go_build "$home/bin/coredns" rig/peers/node -ldflags -s -buildvcs=false .
 }
@@ -244,6 +245,16 @@ get_old_etcdctl() {
 describe_rocksdb() { grep -A1 -x 'name = "librocksdb-sys"' "$1/Cargo.lock" && grep '^rocksdb = ' "$1/Cargo.toml"; }
 
 get_last_release() { build_release 7381c8aa "$cache/last-release"; }
+
+# The release's own scripts make its packages, with a cache of their own.
+get_last_packages() {
+  local home=$cache/last-packages
+  empty_folder "$home/source"
+  git -C "${ENGRAM_CLONE:-$root}" archive 7381c8aa | tar -x -C "$home/source"
+  ENGRAM_CACHE=$home/source/cache ENGRAM_BIN=$cache/last-release/engram ENGRAM_DIST=$home "$home/source/build/package.sh" deb node
+  rm -rf "$home/source"
+  provides "$home"/*.deb
+}
 
 get_release_0_2() { build_release a2f4e30e "$cache/release-0-2"; }
 

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Starts one cluster in a sandbox, and runs tests on it. A test that fails is a result, and no failure of this script.
 #
-#   side.sh ours|real NAMES-FILE RESULTS-FOLDER WORKERS NODES LIMIT SERVERS
+#   side.sh ours|real NAMES-FILE RESULTS-FOLDER WORKERS NODES LIMIT SERVERS [OLDER-BINARY]
 . "$(dirname "$0")/../cluster/checks.sh"
 . "$(dirname "$0")/../cluster/servers.sh"
 . "$(dirname "$0")/real.sh"
 begin_suite "conformance cluster" "$@"
-side=$1 names=$2 results=$3 workers=$4 node_count=$5 limit=$6 server_count=$7 home=$ENGRAM_CACHE/conformance
+side=$1 names=$2 results=$3 workers=$4 node_count=$5 limit=$6 server_count=$7 older=${8:-} home=$ENGRAM_CACHE/conformance
 
 serve_images() {
   on "$1" chroot "$home/registry" /agnhost fake-registry-server --port 5000 >"registry-$1.log" 2>&1 &
@@ -37,7 +37,19 @@ start_on_servers() {
   sed -i 's|server: .*|server: https://10.96.0.1:443|' "$KUBECONFIG"
 }
 
-if [ "$side" = ours ] && [ "$server_count" -gt 0 ]; then start_on_servers; else start_on_first_node; fi
+upgrade_machines() {
+  for machine in $(seq -f server%g "$server_count") $(seq -f node%g "$node_count"); do
+    stop_engram "$machine" QUIT
+    start_engram "$machine"
+  done
+}
+
+if [ "$side" = ours ] && [ "$server_count" -gt 0 ]; then
+  ENGRAM_BIN=${older:-$ENGRAM_BIN} start_on_servers
+  [ -z "$older" ] || upgrade_machines
+else
+  start_on_first_node
+fi
 trap 'mkdir -p "$results/cluster" && find . -maxdepth 4 -name "*.log" -exec cp --parents -t "$results/cluster" {} +' EXIT
 
 printf '%sRegistry: localhost:5000\n' promoterE2e gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml

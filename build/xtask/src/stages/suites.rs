@@ -157,6 +157,9 @@ pub(crate) const SUITES: &[Suite] = &[
         .in_release(),
     script("packages, maintenance", 8, "jepsen-like-tests/machines/packages/maintenance.sh")
         .needs("root, node, node-package, debian-system"),
+    script("packages, upgrade", 15, "jepsen-like-tests/machines/packages/upgrade.sh")
+        .needs("root, node, node-package, debian-system, last-packages")
+        .alone(),
     script("packages, cgroup v2", 12, "jepsen-like-tests/machines/packages/cgroup-v2.sh")
         .needs("root, node, node-package, containerd-2, qemu"),
     script("cargo install", 30, "jepsen-like-tests/machines/packages/cargo-install.sh")
@@ -219,6 +222,9 @@ pub(crate) const SUITES: &[Suite] = &[
     on_nodes("key rotation", 4, "jepsen-like-tests/machines/cluster/node/rotation.sh"),
     on_nodes("node faults", 10, "jepsen-like-tests/machines/cluster/node/faults.sh"),
     on_nodes("node restarts", 3, "jepsen-like-tests/machines/cluster/node/restarts.sh"),
+    on_nodes("node operations", 6, "jepsen-like-tests/machines/cluster/node/operations.sh"),
+    script("replaced parts", 4, "jepsen-like-tests/machines/cluster/node/replaced-parts.sh")
+        .needs("root, node, addons"),
     on_nodes("node failover", 6, "jepsen-like-tests/machines/cluster/node/failover.sh"),
     on_nodes("node certificates", 9, "jepsen-like-tests/machines/cluster/node/renewal.sh"),
     on_nodes("node footprint", 4, "jepsen-like-tests/machines/cluster/node/footprint.sh")

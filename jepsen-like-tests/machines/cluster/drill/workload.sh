@@ -22,12 +22,16 @@ controllers_leader() { kubectl -n kube-system get lease kube-controller-manager 
 
 start_workload() {
   local worker
+  for worker in "${workers[@]}"; do join_worker "$worker"; done
+  deploy_workload "$ENGRAM_BIN"
+}
+
+# deploy_workload BINARY: that binary loads the image on the workers.
+deploy_workload() {
+  local worker
   cp s1/pki/store-{ca.crt,admin.pem} .
   make_image drill.tar localhost/drill:1 busybox program:curl
-  for worker in "${workers[@]}"; do
-    join_worker "$worker"
-    load_image drill.tar "$worker"
-  done
+  for worker in "${workers[@]}"; do on "$worker" "$1" node load-image drill.tar >/dev/null; done
   for worker in "${workers[@]}"; do
     sed "s/WORKER/$worker/g" "$cluster/drill/workload.yaml" | kubectl apply --validate=false -f - >/dev/null
   done

@@ -95,7 +95,7 @@ check_restarts() {
   local address
   address=$(field service/web .spec.clusterIP)
   kill -KILL "${nodes[one]}" && { wait "${nodes[one]}" 2>/dev/null || true; }
-  holds "the supervised programs end with a killed engram" fails pgrep -x 'kubelet|kube-proxy|coredns|containerd'
+  holds "the supervised programs end with a killed engram" fails pgrep -x 'kubelet|kube-proxy|containerd'
   holds_now "the pods keep serving" prints '^web-a' fetch "$address"
   start_cluster
   holds "the next start takes them over" prints '^1$' inside files 'wc -l </empty/starts'

@@ -1,0 +1,113 @@
+#!/usr/bin/env bash
+# Upgrades three servers and two workers from the packages of the last release, under the drill's workload and a checked history.
+# Then it shuts a worker down, cuts a server off, and follows the advice of `status` as it is printed.
+# shellcheck source=jepsen-like-tests/machines/cluster/drill/workload.sh
+. "$(dirname "$0")/../cluster/drill/workload.sh"
+# shellcheck source=jepsen-like-tests/machines/cluster/drill/history.sh
+. "$cluster/drill/history.sh"
+# shellcheck source=jepsen-like-tests/machines/packages/steps.sh
+. "$(dirname "$0")/steps.sh"
+# shellcheck source=jepsen-like-tests/machines/packages/systemd.sh
+. "$here/systemd.sh"
+prepare "packages, upgrade"
+enter_sandbox deb node
+# The CoreDNS of 0.3.0 ends with its node.
+gap_seconds_max=10
+
+engram_on() { on "$1" timeout 600 /usr/bin/engram "${@:2}"; }
+
+# install_on MACHINE old|new: only s1 and the workers get the node package.
+install_on() {
+  local packages=("./$2"/engram_*.deb)
+  [[ $1 = s[2-9] ]] || packages+=("./$2"/engram-node_*.deb)
+  on "$1" apt-get install -y "${packages[@]}"
+}
+
+start_last_release() {
+  local machine
+  for machine in "${servers[@]}" "${workers[@]}"; do
+    add_debian "$machine"
+    soon install_on "$machine" old
+    ln -s ".disks/$machine/root/var/lib/engram/cluster" "$machine"
+    ln -s ../../root/var/log/drill ".disks/$machine/var/log/drill"
+    case $machine in
+      s1) engram_on s1 cluster init --tls-san only-s1.example ;;
+      s*) engram_on "$machine" cluster join "$(url_of s1)" --token "$(engram_on s1 cluster token server)" ;;
+      w*) engram_on "$machine" node --join "$(url_of s1)" --token "$(engram_on s1 cluster token node)" ;;
+    esac >/dev/null
+  done
+  use_server s1
+  deploy_workload /usr/bin/engram
+}
+
+# Prints the seconds from the first to the last lost request, counting both.
+measure_gap() {
+  service_results "${workers[@]}" | marked_requests | awk '/^lost/ {print substr($3, 1, 8)}' | date -f - +%s | sort -n |
+    awk 'NR == 1 {first = $1} END {print NR ? $1 - first + 1 : 0}'
+}
+
+check_upgrade() {
+  begin_fault "$1"
+  describe_workers "${workers[@]}" | grep -o 'containerd://.*' >containers
+  start_history
+  holds_now "apt upgrades $1" install_on "$1" new
+  check_healthy "the cluster is healthy again"
+  check_undisturbed
+  check_history
+  holds_now "all containers kept running" diff containers <(describe_workers "${workers[@]}" | grep -o 'containerd://.*')
+  holds_now "calls by name failed for $(measure_gap) s" test "$(measure_gap)" -le $gap_seconds_max
+}
+
+check_next_upgrade() {
+  local before
+  before=$(on w1 cat /run/engram/node.pid)
+  mark_requests
+  holds_now "apt replaces the packages of w1 again" on w1 apt-get install --reinstall -y ./new/engram{,-node}_*.deb
+  holds_now "its node has restarted" fails is "$before" on w1 cat /run/engram/node.pid
+  check_healthy "the cluster is healthy again"
+  holds_now "no call was lost, also on w1" is 0 measure_gap
+}
+
+# find_advice PATTERN: prints the command that `status` advises on s1.
+find_advice() { { engram_on s1 cluster status || true; } | grep -oP '`[^`]+`' | tr -d '`' | grep -m 1 -e "$1"; }
+
+# follow MACHINE COMMAND: runs it in a terminal, and confirms its plan.
+follow() { echo y | on "$1" env PATH=/usr/bin:/usr/sbin script -qec "$2" /dev/null; }
+
+check_shutdown() {
+  kubectl run slow --image=localhost/drill:1 --override-type=strategic --overrides='{"spec": {"nodeName": "w2",
+    "volumes": [{"name": "out", "hostPath": {"path": "/srv"}}], "terminationGracePeriodSeconds": 60,
+    "containers": [{"name": "slow", "volumeMounts": [{"name": "out", "mountPath": "/out"}]}]}}' \
+    -- sh -c 'trap "sleep 15; wget -qO /out/saved web-w1/hostname; exit" TERM; sleep 9999 & wait' >/dev/null
+  soon kubectl wait pod/slow --for=condition=Ready
+  on w2 systemctl --no-block exit
+  soon test ! -e "/proc/$(first_process w2)"
+  holds_now "in a shutdown of its machine, a pod has its grace period, DNS and the network" grep web-w1 .disks/w2/root/srv/saved
+  soon find_advice 'delete node'
+  holds_now "the advice for a lost worker runs, with the packaged kubectl" follow s1 "$(find_advice 'delete node')"
+}
+
+check_replacement() {
+  local join
+  partition s3
+  add_debian s4
+  soon install_on s4 new
+  soon find_advice --replace
+  join=$(find_advice --replace)
+  holds_now "the advice for a server that is cut off runs" follow s4 "${join/TOKEN/$(on s1 sh -c "/usr/bin/$(find_advice 'token server')")}"
+  holds "the cluster is healthy afterwards" engram_on s1 cluster status
+}
+
+mkdir old new
+cp "$ENGRAM_CACHE"/last-packages/*.deb old
+cp "$dist"/*.deb new
+start_last_release
+for machine in "${servers[@]}" "${workers[@]}"; do check_upgrade "$machine"; done
+use_server s1
+holds "status reports the setting in which the servers differ" prints tls-san engram_on s2 cluster status
+holds_now "no server has taken it over" fails kubectl --server "$(url_of s2)" --tls-server-name only-s1.example version
+holds_now "one command gives it to all servers" follow s1 "$(find_advice 'settings apply')"
+holds "it takes effect" kubectl --server "$(url_of s2)" --tls-server-name only-s1.example version
+check_next_upgrade
+check_shutdown
+check_replacement
