@@ -10,9 +10,10 @@ use anyhow::{Context, Result, ensure};
 
 const GENERATOR: &str = "objects/schema/generator";
 /// Each fact file, with the generator arguments that produce it.
-const FACTS: [(&str, &[&str]); 2] = [
-    ("objects/schema/facts/kubernetes-1.37", &[]),
-    ("objects/schema/facts/roles-1.37", &["roles"]),
+const FACTS: [(&str, &[&str]); 3] = [
+    ("objects/schema/facts/kubernetes", &[]),
+    ("objects/schema/facts/roles", &["roles"]),
+    ("objects/schema/facts/gates", &["gates"]),
 ];
 
 /// Returns whether the generator, which pins the modules that it reads, is newer than the facts.
@@ -21,7 +22,7 @@ pub(crate) fn has_edited_generator(root: &Path) -> bool {
         let output = Command::new("git").args(arguments).current_dir(root).output();
         output.map(|it| it.stdout).unwrap_or_default()
     };
-    let last_of_facts = ["log", "-1", "--format=%H", "--", FACTS[0].0, FACTS[1].0];
+    let last_of_facts = ["log", "-1", "--format=%H", "--", FACTS[0].0, FACTS[1].0, FACTS[2].0];
     !git(&["status", "--porcelain", GENERATOR]).is_empty()
         || git(&last_of_facts) != git(&[&last_of_facts[..], &[GENERATOR]].concat())
 }

@@ -7,6 +7,7 @@ pub mod apiserver;
 pub mod backup;
 pub mod controllers;
 pub mod flags;
+mod gates;
 pub mod past;
 pub mod process;
 

@@ -80,6 +80,8 @@ const REMOVED: &str = "the member has been permanently removed from the cluster"
 /// etcd advises deleting the directory, which can be the last copy after a forced new cluster.
 const REMOVED_ADVICE: &str = "data-dir used by this member cannot rejoin the cluster; keep it \
     until you have checked that the remaining members have the data";
+/// The size of the log's files in a store for tests. A new log fills two of them with zeros.
+const TEST_SEGMENT_BYTES: u64 = 1 << 20;
 const REPAIRING: &str = "the leader has granted a repair";
 const CONSENSUS_STOPPED: &str = "consensus stopped unexpectedly";
 const FULL_DISK_ADVICE: &str = "enlarge the volume or free 150 MiB on it, and start the member \
@@ -338,6 +340,10 @@ async fn start(
     let wal_reserve = wal_reserve.transpose()?;
     let log_reserve: Arc<Reserve> = Arc::clone(wal_reserve.as_ref().unwrap_or(&reserve));
     let engines = store_rocks::RocksEngines::new(data_dir.state(), options);
+    let mut tuning = budget.tuning(config.given.get("watch-total-buffer-bytes").is_some());
+    if config.is_on("unsafe-no-fsync") {
+        tuning.log_limits.segment_bytes = TEST_SEGMENT_BYTES;
+    }
     let parts = MemberParts {
         engines: Arc::new(engines.with_reserve(Arc::<Reserve>::clone(&reserve))),
         log_files: Arc::new(log_files.with_reserve(log_reserve)),
@@ -346,7 +352,7 @@ async fn start(
         runtime: raft::RuntimeChoice::Dedicated,
         clock: SystemClock::shared(),
         seed: rand::random(),
-        tuning: budget.tuning(config.given.get("watch-total-buffer-bytes").is_some()),
+        tuning,
         publisher_wrapper: None,
     };
     let member = Member::start(config.clone(), parts).await.context("cannot start the member")?;

@@ -23,8 +23,11 @@ const PACKAGES: [(&str, &str); 11] = [
     ("tar", "tar"),
 ];
 /// The required programs that Debian does not package, each with the release to install.
-const RELEASES: [(&str, &str); 3] =
-    [("kubelet", "kubelet 1.37"), ("kube-proxy", "kube-proxy 1.37"), ("coredns", "coredns")];
+const RELEASES: [(&str, &str); 3] = [
+    ("kubelet", concat!("kubelet 1.", values::kubernetes_minor!())),
+    ("kube-proxy", concat!("kube-proxy 1.", values::kubernetes_minor!())),
+    ("coredns", "coredns"),
+];
 const CAP_SYS_ADMIN: u32 = 21;
 
 /// Checks that the machine has everything needed to run containers. *Errors*: one line that lists

@@ -18,8 +18,16 @@ const MINIMUMS: [(&str, Version, &str); 5] = [
     ("containerd", Version(1, 6), "containerd 1.6 to 2.x"),
     ("ctr", Version(1, 6), "containerd 1.6 to 2.x"),
     ("runc", Version(1, 1), "runc 1.1 or newer"),
-    ("kubelet", Version(1, 31), "the package engram-node or kubelet 1.37"),
-    ("kube-proxy", Version(1, 31), "the package engram-node or kube-proxy 1.37"),
+    (
+        "kubelet",
+        Version(1, 31),
+        concat!("the package engram-node or kubelet 1.", values::kubernetes_minor!()),
+    ),
+    (
+        "kube-proxy",
+        Version(1, 31),
+        concat!("the package engram-node or kube-proxy 1.", values::kubernetes_minor!()),
+    ),
 ];
 const MAJOR_MAX: u32 = 2;
 /// *Source*: Kubernetes' version skew policy.

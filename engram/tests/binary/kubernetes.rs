@@ -23,6 +23,7 @@ async fn kubectl_explains_applies_describes_and_watches() {
     assert!(kubectl.ok("get configmap one -o yaml").await.contains("key: second"));
     assert!(kubectl.ok("get configmap one").await.contains("DATA"));
     assert!(kubectl.ok("explain deployment.spec").await.contains("replicas"));
+    assert!(kubectl.ok("explain pod.spec.restartPolicy").await.contains("starts again"));
     assert!(kubectl.ok("api-resources").await.contains("deployments"));
     assert!(kubectl.ok("describe node node-1").await.contains("Allocatable:"));
     assert!(kubectl.ok("auth whoami").await.contains("engram-admin"));

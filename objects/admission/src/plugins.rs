@@ -57,10 +57,10 @@ const PLUGINS: &[(&str, Enablement, NewPlugin)] = &[
         let fails_open = it.configuration.image_policy.as_ref().is_some_and(|it| it.fails_open);
         Box::new(ImagePolicyWebhook { backend: it.images.clone(), fails_open })
     }),
-    ("PodSecurity", On, |it| Box::new(PodSecurity(it.configuration.pod_security.clone()))),
+    ("PodSecurity", On, |it| Box::new(PodSecurity::new(it.configuration.pod_security.clone()))),
     ("PodNodeSelector", Off, |it| Box::new(it.configuration.node_selector.clone())),
     ("Priority", On, |_| Box::new(Priority)),
-    ("DefaultTolerationSeconds", On, |_| Box::new(DefaultTolerationSeconds)),
+    ("DefaultTolerationSeconds", On, |it| Box::new(it.tolerations)),
     ("PodTolerationRestriction", Off, |it| Box::new(it.configuration.tolerations.clone())),
     ("EventRateLimit", Off, |it| Box::new(EventRateLimit::new(&it.configuration.event_limits))),
     ("ExtendedResourceToleration", Off, |_| Box::new(ExtendedResourceToleration)),
@@ -111,6 +111,7 @@ struct PluginDependencies<'a> {
     images: Option<Arc<dyn ImageReviewer>>,
     caller: Arc<WebhookCaller>,
     quotas: QuotaClient,
+    tolerations: DefaultTolerationSeconds,
 }
 
 /// Whether a plugin runs if no flag names it.
@@ -143,6 +144,8 @@ pub struct AdmissionOptions {
     pub configuration: AdmissionConfiguration,
     /// The contents of the kubeconfigs that the configuration names.
     pub clients: AdmissionClients,
+    /// The settings of DefaultTolerationSeconds.
+    pub tolerations: DefaultTolerationSeconds,
 }
 
 /// The clients and credentials with which plugins call other servers.
@@ -181,6 +184,7 @@ pub fn install(registry: &Arc<Registry>, options: &AdmissionOptions) {
             Caller::new(options.clients.validating.clone()),
         )),
         quotas: QuotaClient::new(registry),
+        tolerations: options.tolerations,
     };
     let selected = PLUGINS.iter().filter(|(name, ..)| options.runs(name));
     registry.set_plugins(selected.map(|(.., new)| new(&dependencies)).collect());

@@ -102,10 +102,13 @@ impl ServedResource {
 
     /// Returns the object as a reader would see it after the write. Converting a custom object to
     /// its stored version may drop fields and add defaults.
-    pub(crate) async fn read_back(&self, object: Value) -> Result<Value, Status> {
-        let Some(rules) = self.custom.as_ref().filter(|rules| !rules.is_stored()) else {
+    pub(crate) async fn read_back(&self, mut object: Value) -> Result<Value, Status> {
+        let Some(rules) = &self.custom else { return Ok(object) };
+        if rules.is_stored() {
+            // A create drops the status, whose defaults a reader gets.
+            rules.schema.add_defaults(&mut object);
             return Ok(object);
-        };
+        }
         let (versions, mut object) = (&rules.versions, [object]);
         let round_trip = Box::pin(async {
             versions.convert(&mut object, &versions.stored).await?;

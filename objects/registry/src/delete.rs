@@ -130,7 +130,7 @@ impl Registry {
                 self.deletion_response(resource, last, current.revision, false, options).map(Some)
             }
             DeletionStep::Mark(marked) => {
-                let done = write.write(&marked, options.dry_run, resource.rule.ttl).await?;
+                let done = write.write(&marked, options.dry_run).await?;
                 let Attempt::Done(revision) = done else { return Ok(None) };
                 let bytes = self.response_bytes(resource, *marked, revision)?;
                 Ok(Some(VerbResponse::object(bytes).with_code(response_code(false, options))))
@@ -142,7 +142,7 @@ impl Registry {
             // Order: watchers see the deletion timestamp before the removal, as they would with a
             // longer grace period.
             DeletionStep::MarkAndRemove(marked) => {
-                let done = write.write(&marked, false, resource.rule.ttl).await?;
+                let done = write.write(&marked, false).await?;
                 if let Attempt::Done(revision) = done {
                     write.set_current(*marked, revision);
                     own_mark.clone_from(&write.current);

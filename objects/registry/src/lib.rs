@@ -96,6 +96,7 @@ pub struct Registry {
     seams: Seams,
     service_ranges: Option<ServiceRanges>,
     node_ports: PortRange,
+    event_ttl: Option<std::time::Duration>,
     policy: Option<ClusterPolicy>,
     plugins: OnceLock<Vec<Box<dyn admission::Plugin>>>,
     issuer: Option<Arc<Issuer>>,

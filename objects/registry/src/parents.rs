@@ -48,7 +48,7 @@ impl Registry {
                 break;
             }
             request.check_charge_deadline()?;
-            match storage.create_if(key, bytes.clone(), resource.rule.ttl, &guards).await {
+            match storage.create_if(key, bytes.clone(), self.ttl_of(resource), &guards).await {
                 Ok(WriteOutcome::Changed { current: None, .. }) => {}
                 Ok(outcome) => return Ok(outcome),
                 Err(error) => return Err(errors::from_storage_error(resource, "create", &error)),

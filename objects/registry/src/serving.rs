@@ -4,6 +4,7 @@
 //! they change in the meantime.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use api_base::access::issuer::Issuer;
 use api_base::metrics::{Family, MetricFamily};
@@ -37,6 +38,8 @@ pub struct RegistryOptions {
     pub node_ports: PortRange,
     /// The validation that the operator adds to the rules of the kinds.
     pub policy: Option<ClusterPolicy>,
+    /// How long Events are kept, if not for the time in their rules. Zero keeps them for ever.
+    pub event_ttl: Option<Duration>,
     /// The clock and the random source.
     pub seams: Seams,
     /// The issuer of service account tokens. `None` if no tokens are issued.
@@ -101,6 +104,7 @@ impl Registry {
             seams,
             service_ranges,
             node_ports,
+            event_ttl: options.event_ttl,
             policy,
             plugins: OnceLock::new(),
             issuer,
@@ -120,7 +124,7 @@ impl Registry {
             while cache.ready().await.is_err() {}
             // A rolling restart with a wrong key must stop at the first server.
             while cache.decrypts_nothing() {
-                tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+                tokio::time::sleep(Duration::from_secs(1)).await;
             }
         }
     }
@@ -209,6 +213,43 @@ impl Registry {
             unreadable.series(labels).set(i64::try_from(count).unwrap_or(i64::MAX));
         }
         [ready.collect(), unreadable.collect()]
+    }
+
+    /// Returns the number of objects of each resource, or -1 while that is unknown, for `/metrics`.
+    pub fn count_metrics(&self) -> [MetricFamily; 2] {
+        let help = "Stored objects, or -1 while their number is unknown.";
+        let by_group = Family::gauge("apiserver_resource_objects", help, ["group", "resource"]);
+        let by_name = Family::gauge("apiserver_storage_objects", help, ["resource"]);
+        let catalogue = self.catalogue();
+        // All versions of a resource have one folder, and so have the Events of both groups.
+        let mut counts = std::collections::HashMap::new();
+        for resource in catalogue
+            .resources()
+            .iter()
+            .filter(|it| it.facts.verbs.iter().any(|verb| verb == "watch"))
+        {
+            let cache = resource.slot.get().filter(|cache| cache.is_ready());
+            let count = cache.and_then(|cache| i64::try_from(cache.count()).ok()).unwrap_or(-1);
+            let (name, known) = counts
+                .entry(&resource.folder)
+                .or_insert(([resource.group(), resource.plural()], count));
+            *name = [resource.group(), resource.plural()].min(*name);
+            *known = count.max(*known);
+        }
+        for ([group, plural], count) in counts.into_values() {
+            by_group.series([group, plural]).set(count);
+            by_name.series([format!("{plural}.{group}").trim_end_matches('.')]).set(count);
+        }
+        [by_group.collect(), by_name.collect()]
+    }
+
+    /// Returns the time after which an object of this resource expires.
+    pub(crate) fn ttl_of(&self, resource: &ServedResource) -> Option<Duration> {
+        resource
+            .rule
+            .ttl
+            .map(|default| self.event_ttl.unwrap_or(default))
+            .filter(|ttl| !ttl.is_zero())
     }
 
     /// Notifies the caches of a store that its history has been compacted up to `revision`.

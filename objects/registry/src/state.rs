@@ -11,7 +11,6 @@
 //!   the kind requires the write.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api_base::status::Status;
 use api_storage::cache::{ListQuery, Object};
@@ -208,12 +207,7 @@ impl PendingWrite<'_> {
 
     /// Replaces the current object, which must exist except in a dry run. After a successful write,
     /// `current` still holds the previous state.
-    pub async fn write(
-        &mut self,
-        object: &Value,
-        dry_run: bool,
-        ttl: Option<Duration>,
-    ) -> Result<Attempt, Status> {
+    pub async fn write(&mut self, object: &Value, dry_run: bool) -> Result<Attempt, Status> {
         let bytes = Bytes::from(serde_json::to_vec(object).map_err(Status::internal)?);
         if let Some(revision) = self.revision_if_same(object, &bytes).await? {
             // A cached state that equals the new object may be stale and hide a newer state.
@@ -239,6 +233,7 @@ impl PendingWrite<'_> {
         let storage = self.registry.storage_of(self.resource);
         self.registry.expect_write(self.resource, object, &bytes);
         let bytes = super::object::escape_for_storage(self.resource.rule, bytes);
+        let ttl = self.registry.ttl_of(self.resource);
         let written = storage.replace(&self.key, current.revision, bytes, ttl).await;
         self.handle_outcome(written)
     }

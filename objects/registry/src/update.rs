@@ -137,7 +137,7 @@ pub(super) async fn store_update(
     let deleted =
         write.current.as_ref().filter(|old| completes_deletion(resource, new, &old.value));
     let Some(last_revision) = deleted.map(|old| old.revision) else {
-        return write.write(new, spec.dry_run, resource.rule.ttl).await;
+        return write.write(new, spec.dry_run).await;
     };
     Ok(match write.delete(spec.dry_run).await? {
         Attempt::Done(_) => Attempt::Done(last_revision),

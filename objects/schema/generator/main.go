@@ -1,8 +1,9 @@
 // Reads what is known of Kubernetes' types out of the modules that its project publishes, and writes it as the
 // fact files of the schema room (their formats stand at the head of facts.rs and roles.rs there):
 //
-//	go run . > ../facts/kubernetes-1.37
-//	go run . roles > ../facts/roles-1.37
+//	go run . > ../facts/kubernetes
+//	go run . roles > ../facts/roles
+//	go run . gates > ../facts/gates
 //
 // Facts only: names, types, tags, enumerations. No description is carried over.
 package main
@@ -25,6 +26,12 @@ func main() {
 	if len(os.Args) == 2 && os.Args[1] == "roles" {
 		fmt.Fprintf(out, "# Roles of Kubernetes %s, generated; the format stands in src/roles.rs.\n", release)
 		writeRoles(out, filepath.Join(root, "plugin/pkg/auth/authorizer/rbac/bootstrappolicy/testdata"))
+		check(out.Flush())
+		return
+	}
+	if len(os.Args) == 2 && os.Args[1] == "gates" {
+		fmt.Fprintf(out, "# The feature gates of Kubernetes %s with their defaults, generated.\n", release)
+		writeGates(out, filepath.Join(root, "test/compatibility_lifecycle/reference/versioned_feature_list.yaml"))
 		check(out.Flush())
 		return
 	}

@@ -1,7 +1,7 @@
 //! Parses the checked-in facts file, which describes the types and resources of one Kubernetes
 //! release.
 //!
-//! `cargo xtask facts` generates `facts/kubernetes-1.37` from the modules that Kubernetes
+//! `cargo xtask facts` generates `facts/kubernetes` from the modules that Kubernetes
 //! publishes. The file is parsed line by line. Words are separated by one space, and the start of a
 //! line determines its type:
 //!
@@ -42,10 +42,10 @@ use std::sync::{Arc, OnceLock};
 use crate::types::{ByKind, Gvk, MapType, Name, Schema, Type, TypeId, Union};
 
 /// The checked-in facts file for Kubernetes 1.37.
-pub const KUBERNETES_1_37: &str = include_str!("../facts/kubernetes-1.37");
+pub const BUILT_IN: &str = include_str!("../facts/kubernetes");
 /// The facts for API versions that occur only in storage. They use the types of the generated
 /// facts.
-const STORED_1_37: &str = include_str!("../facts/stored-1.37");
+const STORED_FACTS: &str = include_str!("../facts/stored");
 
 impl Schema {
     /// Returns the type of a stored object, and the schema that contains the type. This includes
@@ -55,7 +55,7 @@ impl Schema {
         let (group, version) = split_group_version(api_version);
         let find = |schema: &'static Schema| Some((schema, schema.kind(group, version, kind)?));
         let parse_stored = || {
-            parse(&[KUBERNETES_1_37, STORED_1_37].concat())
+            parse(&[BUILT_IN, STORED_FACTS].concat())
                 .expect("the checked-in facts are parsed by a test")
         };
         find(Self::builtin()).or_else(|| find(STORED.get_or_init(parse_stored)))
@@ -66,8 +66,7 @@ impl Schema {
     pub fn builtin() -> &'static Arc<Schema> {
         static SCHEMA: OnceLock<Arc<Schema>> = OnceLock::new();
         SCHEMA.get_or_init(|| {
-            let mut schema =
-                parse(KUBERNETES_1_37).expect("the checked-in facts are parsed by a test");
+            let mut schema = parse(BUILT_IN).expect("the checked-in facts are parsed by a test");
             removed::add(&mut schema);
             Arc::new(schema)
         })
@@ -125,7 +124,7 @@ pub fn parse_with_shared_types(text: &str) -> Result<Schema, FactError> {
     let shared = ["type meta/v1.", "type autoscaling/v1.Scale"];
     let mut is_shared = false;
     let mut whole = String::new();
-    for line in KUBERNETES_1_37.lines() {
+    for line in BUILT_IN.lines() {
         if line.starts_with("type ") || line.starts_with("resource ") {
             is_shared = shared.iter().any(|name| line.starts_with(name));
         }

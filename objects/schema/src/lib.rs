@@ -8,6 +8,7 @@ pub mod apply;
 mod custom;
 pub mod decode;
 pub mod facts;
+pub mod gates;
 pub mod openapi;
 pub mod patch;
 pub mod protobuf;

@@ -5,9 +5,10 @@
 //! objects. Invariants: a document is built once and shared for as long as its resources are
 //! served. Its hash depends only on its bytes, so servers of the same build agree. Compat: names
 //! and structure match Kubernetes' documents (a test compares them with the published documents);
-//! the few descriptions are Engram's own. Must not know: HTTP.
+//! the descriptions are Engram's own. Must not know: HTTP.
 
 mod custom;
+mod descriptions;
 mod gnostic;
 mod operations;
 mod paths;
@@ -227,7 +228,7 @@ fn build(slot: &DocumentSlot) -> Value {
     };
     json!({
         "openapi": "3.0.0",
-        "info": {"title": "Kubernetes", "version": "1.37"},
+        "info": {"title": "Kubernetes", "version": values::release::RELEASE},
         "paths": paths,
         "components": {
             "schemas": schemas,

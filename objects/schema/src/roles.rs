@@ -1,6 +1,6 @@
 //! Parses the checked-in list of a cluster's default RBAC roles and bindings.
 //!
-//! `cargo xtask facts` generates `facts/roles-1.37` from data that Kubernetes publishes. Fields are
+//! `cargo xtask facts` generates `facts/roles` from data that Kubernetes publishes. Fields are
 //! separated by one space and list items by commas. The lines that belong to an object are
 //! indented:
 //!
@@ -24,14 +24,14 @@
 
 use serde_json::{Map, Value, json};
 
-const KUBERNETES_1_37: &str = include_str!("../facts/roles-1.37");
+const BUILT_IN: &str = include_str!("../facts/roles");
 const GROUP: &str = "rbac.authorization.k8s.io";
 
 /// Returns the default roles and bindings of Kubernetes 1.37, roles first, in the form in which a
 /// client would send them.
 #[must_use]
 pub fn builtin() -> Vec<Value> {
-    read(KUBERNETES_1_37).expect("the checked-in facts are parsed by a test")
+    read(BUILT_IN).expect("the checked-in facts are parsed by a test")
 }
 
 /// Parses the roles file. *Errors*: the first malformed line.

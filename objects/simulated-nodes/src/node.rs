@@ -273,7 +273,7 @@ fn node_info(name: &str) -> Value {
         "machineID": name, "systemUUID": name, "bootID": name,
         "kernelVersion": "simulated", "osImage": "Engram simulated node",
         "containerRuntimeVersion": "simulated://1",
-        "kubeletVersion": "v1.37.0", "kubeProxyVersion": "",
+        "kubeletVersion": values::release::VERSION, "kubeProxyVersion": "",
         "operatingSystem": "linux", "architecture": "amd64",
     })
 }

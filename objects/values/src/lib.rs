@@ -12,6 +12,7 @@ pub mod field_path;
 pub mod formats;
 pub mod quantity;
 pub mod regex;
+pub mod release;
 pub mod schema_duration;
 pub mod selector;
 pub mod shell;

@@ -299,7 +299,8 @@ pub const FLAGS: &[Flag] = &[
     supported("force-new-cluster", Bool, "false",
         "After a loss of quorum: remove all other members and continue alone with this \
          member's data. Acts once, and again only after a start without it."),
-    ignored("unsafe-no-fsync", Bool, "false", "the log is always synced"),
+    supported("unsafe-no-fsync", Bool, "false",
+        "For tests: the log gets small files. Unlike in etcd, every write is still synced."),
     supported("config-file", Text, "",
         "etcd's YAML file; if it is set, other flags and variables are ignored, as in etcd."),
     supported("import-etcd-data", Bool, "false",

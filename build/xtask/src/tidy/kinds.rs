@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 
 /// The generic crates of the API server, below `objects/`: all but `resources` and `admission`.
 const CRATES: &[&str] = &["api-base/src/", "api-storage/src/", "registry/src/", "apiserver/src/"];
-pub(super) const FACTS: &str = include_str!("../../../../objects/schema/facts/kubernetes-1.37");
+pub(super) const FACTS: &str = include_str!("../../../../objects/schema/facts/kubernetes");
 
 /// Files and folders of these crates that may name kinds.
 const MAY_NAME: &[&str] = &[

@@ -15,6 +15,11 @@ pub(crate) const ADMISSION_FLAGS: &[Flag] = &[
     supported("admission-control", "the same; unlike in Kubernetes, the default plugins still run"),
     supported("disable-admission-plugins", "plugins to disable; NamespaceLifecycle always runs"),
     supported("admission-control-config-file", "the settings of admission plugins"),
+    supported(
+        "default-not-ready-toleration-seconds",
+        "how long a new pod tolerates a node that is not ready (300)",
+    ),
+    supported("default-unreachable-toleration-seconds", "the same for an unreachable node (300)"),
 ];
 
 /// The plugins that Engram lacks, and without which no request gains access. NamespaceLifecycle
@@ -32,6 +37,8 @@ const HARMLESS_PLUGINS: [&str; 5] = [
 /// *Errors*: a file is invalid, or a plugin or setting would not take effect and is not waived.
 pub(crate) fn read(given: &mut GivenFlags, options: &mut Options) -> Result<()> {
     let admission = &mut options.admission;
+    admission.tolerations.not_ready = given.parsed("default-not-ready-toleration-seconds")?;
+    admission.tolerations.unreachable = given.parsed("default-unreachable-toleration-seconds")?;
     admission.disabled = given.list("disable-admission-plugins");
     for flag in ["enable-admission-plugins", "admission-control"] {
         for name in given.list(flag) {

@@ -15,7 +15,6 @@ const AUDIT_BUFFER_BOUNDED: &str =
 const AUDIT_IN_TURN: &str = "one batch of audit events is written at a time";
 const AUDIT_LIMIT: &str = "an audit event always omits a response of over 8 MiB";
 const NO_SUCH_SETTING: &str = "Engram has no such setting";
-const ADMISSION: &str = "pods tolerate lost nodes for five minutes";
 const METRICS: &str = "metrics cannot be filtered";
 
 /// The kube-apiserver flags that Engram supports.
@@ -70,6 +69,16 @@ pub(crate) const HONOURED: &[Flag] = &[
         "the range of Service addresses (10.0.0.0/24), or an IPv4 and an IPv6 range",
     ),
     supported("service-node-port-range", "the range of node ports (30000-32767)"),
+    supported(
+        "endpoint-reconciler-type",
+        "lease (default), or none to leave the endpoints of the Service kubernetes alone",
+    ),
+    supported("event-ttl", "how long an Event is kept after its last write (1h0m0s); 0 for ever"),
+    supported("request-timeout", "the timeout of requests other than watches and streams (1m0s)"),
+    supported(
+        "goaway-chance",
+        "the share of HTTP/2 requests, up to 0.02, after which the client must reconnect (0)",
+    ),
     supported("allow-privileged", "whether containers may be privileged (true)").switch(),
     supported(
         "enable-priority-and-fairness",
@@ -143,8 +152,6 @@ pub(crate) const HONOURED: &[Flag] = &[
 
 /// Flags that are accepted with a warning and have no effect.
 pub(crate) const IGNORED: &[Flag] = &[
-    ignored("default-not-ready-toleration-seconds", ADMISSION),
-    ignored("default-unreachable-toleration-seconds", ADMISSION),
     ignored("enable-aggregator-routing", "requests always go to an endpoint of a Service").switch(),
     ignored("allow-metric-labels", METRICS),
     ignored("allow-metric-labels-manifest", METRICS),
@@ -181,13 +188,10 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("emulation-forward-compatible", NO_SUCH_SETTING).switch(),
     ignored("enable-garbage-collector", NO_SUCH_SETTING).switch(),
     ignored("enable-logs-handler", NO_SUCH_SETTING).switch(),
-    ignored("endpoint-reconciler-type", NO_SUCH_SETTING),
     ignored("etcd-count-metric-poll-period", NO_SUCH_SETTING),
     ignored("etcd-db-metric-poll-interval", NO_SUCH_SETTING),
     ignored("etcd-healthcheck-timeout", NO_SUCH_SETTING),
     ignored("etcd-readycheck-timeout", NO_SUCH_SETTING),
-    ignored("event-ttl", "events live for an hour"),
-    ignored("goaway-chance", NO_SUCH_SETTING),
     ignored("http2-max-streams-per-connection", NO_SUCH_SETTING),
     ignored("kubernetes-service-node-port", NO_SUCH_SETTING),
     ignored("kubelet-port", "each Node reports the port of its kubelet"),
@@ -208,7 +212,6 @@ pub(crate) const IGNORED: &[Flag] = &[
     ignored("permit-address-sharing", NO_SUCH_SETTING).switch(),
     ignored("permit-port-sharing", NO_SUCH_SETTING).switch(),
     ignored("profiling", NO_SUCH_SETTING).switch(),
-    ignored("request-timeout", "requests time out after a minute"),
     ignored("runtime-config-emulation-forward-compatible", NO_SUCH_SETTING).switch(),
     ignored("storage-backend", NO_SUCH_SETTING),
     ignored("storage-initialization-timeout", NO_SUCH_SETTING),

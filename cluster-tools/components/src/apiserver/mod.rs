@@ -22,7 +22,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use apiserver::serve::{self, Options, RuntimeConfig, SniCertificate, TlsLimits};
 use credentials::reload::{PairFiles, Reloading};
 use system::help;
@@ -32,6 +32,7 @@ use system::{file_limit, notify};
 use self::flags::TABLES;
 use self::store_flags::StoreSetup;
 use crate::Component;
+use crate::controllers::for_tests::TestControllers;
 use crate::flags::GivenFlags;
 
 /// The exit code for an invalid flag, the same as in kube-apiserver.
@@ -151,6 +152,14 @@ fn read_connections_and_apis(given: &mut GivenFlags, options: &mut Options) -> R
     options.shutdown_retry_after = given.is_on("shutdown-send-retry-after", false);
     let period = access_flags::read_duration(given, "shutdown-watch-termination-grace-period")?;
     options.shutdown_watch_period = period.unwrap_or_default();
+    options.event_ttl = access_flags::read_duration(given, "event-ttl")?;
+    let timeout = access_flags::read_duration(given, "request-timeout")?.filter(|it| !it.is_zero());
+    options.request_timeout = timeout.unwrap_or(options.request_timeout);
+    options.goaway_chance = given.parsed("goaway-chance")?.unwrap_or_default();
+    ensure!(
+        (0.0..=0.02).contains(&options.goaway_chance),
+        "--goaway-chance must be from 0 to 0.02"
+    );
     let apis = RuntimeConfig::parse(&given.list("runtime-config"));
     options.apis = Arc::new(apis?);
     for (key, is_on) in options.apis.unknown_keys() {
@@ -187,6 +196,7 @@ fn read_sni_certificate(
 async fn serve_until_signal(mut options: Options, store: StoreSetup) -> Result<()> {
     let began = Instant::now();
     let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
+    let controllers = TestControllers::from_environment(&mut options)?;
     let storage = store.connect(&mut options, None).await?;
     // Client connections must not use up the file descriptors that the connections to the store
     // need.
@@ -203,6 +213,10 @@ async fn serve_until_signal(mut options: Options, store: StoreSetup) -> Result<(
         () = server.ready() => {
             let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             tracing::info!(took_ms, "ready to serve");
+            let _controllers = match controllers {
+                Some(controllers) => Some(controllers.start(&server).await?),
+                None => None,
+            };
             notify::ready();
             signals.next().await
         }
@@ -233,7 +247,7 @@ mod tests {
                     --authorization-mode=Node,RBAC --token-auth-file=/tmp/t \
                     --enable-admission-plugins=NodeRestriction,Priority,AlwaysAdmit \
                     --service-cluster-ip-range=10.1.0.0/16 --service-account-issuer=x \
-                    --event-ttl=1h --v=2";
+                    --profiling --v=2";
         let setup = read(line).expect("valid");
         assert_eq!(setup.store.endpoints.len(), 2);
         assert_eq!(setup.options.address.to_string(), "127.0.0.1:7443");
@@ -242,9 +256,9 @@ mod tests {
         assert!(setup.options.admission.runs("NodeRestriction"));
         assert_eq!(setup.options.tokens.issuers, ["x"]);
         let warnings = &setup.component.warnings[..];
-        let [events, plugin] = warnings else { panic!("{warnings:?}") };
+        let [flag, plugin] = warnings else { panic!("{warnings:?}") };
         assert!(plugin.contains("=AlwaysAdmit has no effect"), "{plugin}");
-        assert!(events.contains("--event-ttl has no effect"), "{events}");
+        assert!(flag.contains("--profiling has no effect"), "{flag}");
     }
 
     #[test]
@@ -264,6 +278,9 @@ mod tests {
     #[test]
     fn missing_or_invalid_apiserver_flags_are_rejected() {
         assert!(read("").is_err());
+        for flag in ["goaway-chance=NaN", "goaway-chance=0.1", "endpoint-reconciler-type=no"] {
+            assert!(read(&format!("--etcd-servers=a --{flag}")).is_err(), "{flag}");
+        }
         let line = "--etcd-servers=a --encryption-provider-config=/no/such/file";
         let message = "error opening encryption provider configuration file \"/no/such/file\"";
         assert!(read(line).expect_err("rejected").to_string().contains(message));

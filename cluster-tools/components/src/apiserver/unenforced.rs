@@ -1,8 +1,7 @@
 //! Checks the flags that Engram cannot apply, but whose values can ask for a protection.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
+use values::release::{RELEASE, VERSION};
 
 use crate::flags::{Flag, GivenFlags, WAIVER, checked, supported};
 
@@ -14,7 +13,7 @@ pub(super) const UNENFORCED_FLAGS: &[Flag] = &[
         "feature-gates",
         "no gate is applied; switching off a gate that grants access stops the start",
     ),
-    checked("emulated-version", "a version other than 1.37 stops the start"),
+    checked("emulated-version", "a version other than the served one stops the start"),
     checked(SIGNER, "stops the start, because tokens are signed with a key from a file"),
 ];
 
@@ -45,26 +44,16 @@ pub(super) fn check(given: &mut GivenFlags) -> Result<()> {
         given.reject_unless_waived(SIGNER, &problem)?;
     }
     for entry in given.list("emulated-version") {
-        if !["1.37", "1.37.0"].contains(&entry.trim_start_matches("kube=")) {
+        if ![RELEASE, &VERSION[1..]].contains(&entry.trim_start_matches("kube=")) {
             let problem = format!("--emulated-version={entry} does not switch off newer features");
             given.reject_unless_waived("emulated-version", &problem)?;
         }
     }
-    let entries = given.list("feature-gates");
-    // Compat: a gate may have its component as a prefix, and its last value counts.
-    let gates = entries.iter().map(|entry| {
-        let (name, value) = entry.split_once('=').unwrap_or((entry, ""));
-        (name.rsplit(':').next().unwrap_or(name).trim(), value.trim())
-    });
-    for (name, value) in gates.collect::<BTreeMap<_, _>>() {
-        let problem = format!(
-            "--feature-gates={name}={value} has no effect: Engram has the default features of \
-             Kubernetes 1.37"
-        );
-        if GATES_THAT_GRANT.contains(&name) && server::config::go_bool(value) != Some(true) {
-            given.reject_unless_waived(name, &problem)?;
+    for gate in crate::gates::list_unmet(given) {
+        if GATES_THAT_GRANT.contains(&&*gate.name) && !gate.is_switched_on {
+            given.reject_unless_waived(&gate.name, &gate.warning)?;
         } else {
-            given.warnings.push(problem);
+            given.warnings.push(gate.warning);
         }
     }
     Ok(())

@@ -78,7 +78,7 @@ fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn write_kubeconfig(cluster: &Value, user: &Value) -> String {
+pub(super) fn write_kubeconfig(cluster: &Value, user: &Value) -> String {
     let kubeconfig = json!({
         "current-context": "default",
         "contexts": [{"name": "default", "context": {"cluster": "default", "user": "default"}}],

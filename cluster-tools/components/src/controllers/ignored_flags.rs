@@ -6,7 +6,8 @@ use crate::flags::{Flag, ignored};
 
 const ATTACHMENTS: &str = "VolumeAttachments are watched, and not polled";
 const CLOUD: &str = "the cloud's controllers run in cloud-controller-manager";
-const FIXED_FEATURES: &str = "Engram has the default features of Kubernetes 1.37";
+const FIXED_FEATURES: &str =
+    concat!("Engram has the default features of Kubernetes 1.", values::kubernetes_minor!());
 const HTTP_1: &str = "the port serves only HTTP/1.1";
 const LEGACY_SIGNER: &str = "the API rejects new requests for this signer";
 const NO_CACHE: &str = "every request is reviewed";
@@ -32,7 +33,6 @@ pub(crate) const IGNORED_BY_BOTH: &[Flag] = &[
     ignored("disable-http2-serving", HTTP_1).switch(),
     ignored("disabled-metrics", FIXED_METRICS),
     ignored("emulated-version", FIXED_FEATURES),
-    ignored("feature-gates", FIXED_FEATURES),
     ignored("http2-max-streams-per-connection", HTTP_1),
     ignored("kube-api-content-type", "requests are sent as JSON"),
     ignored("log-flush-frequency", FIXED_LOG),

@@ -6,6 +6,7 @@ mod autoscaler_flags;
 mod cluster_flags;
 pub mod connection;
 mod election_flags;
+pub(crate) mod for_tests;
 pub mod health;
 mod ignored_flags;
 mod node_flags;
@@ -44,7 +45,7 @@ use self::scheduler_flags::SCHEDULER_FLAGS;
 use self::signing_flags::SIGNING_FLAGS;
 use self::worker_flags::WORKER_FLAGS;
 use crate::Component;
-use crate::flags::{self, Flag, GivenFlags, supported};
+use crate::flags::{self, Flag, GivenFlags, checked, supported};
 
 const EXIT_INVALID_FLAG: u8 = 1;
 /// How long work in progress may delay the shutdown by default.
@@ -61,6 +62,7 @@ const SCHEDULER_USAGE: &str = "Usage: kube-scheduler --kubeconfig=FILE [flags]\n
 const PROCESS_FLAGS: &[Flag] = &[
     supported("kubeconfig", "the API server's address and the credentials to use"),
     supported("master", "the API server's address; overrides the one in the kubeconfig"),
+    checked("feature-gates", "no gate is applied; a value that Engram lacks gets a warning"),
     supported("logging-format", "text or json"),
     supported("v", "the log verbosity; 4 or higher enables debug messages"),
     supported("version", "prints the version of Kubernetes and exits").switch(),
@@ -203,6 +205,7 @@ impl ControllersSetup {
             CalledAs::Scheduler => scheduler_flags::read(args, &mut options)?,
             _ => read_controller_flags(args, invoked_as, &mut options)?,
         };
+        given.warnings.extend(crate::gates::list_unmet(&given).into_iter().map(|it| it.warning));
         rate_flags::read(&mut given, &mut options)?;
         options.elections = election_flags::read(&mut given, invoked_as, &options.identity)?;
         let shutdown_timeout = duration(&given, "controller-shutdown-timeout")?;

@@ -5,6 +5,7 @@ use std::process::Stdio;
 
 use rig::x509::{Issuer, cn, org};
 use rustix::process::Signal;
+use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
 use crate::support::*;
@@ -23,7 +24,7 @@ async fn envtest_starts_engram_under_the_names_etcd_and_kube_apiserver() {
         let help = String::from_utf8_lossy(&[help.stdout, help.stderr].concat()).into_owned();
         optional.extend(help.lines().any(|it| it.trim().starts_with(flag)).then_some(flag));
     }
-    assert!(!optional.contains(&"--insecure-port"));
+    assert_eq!(optional, ["--unsafe-no-fsync"]);
     let store = format!("http://127.0.0.1:{port}");
     let line = format!(
         "--advertise-client-urls={store} --data-dir={path}/data --listen-client-urls={store} \
@@ -57,6 +58,7 @@ async fn envtest_starts_engram_under_the_names_etcd_and_kube_apiserver() {
          --service-cluster-ip-range=10.0.0.0/24"
     );
     let mut command = command(&apiserver, &line.split_whitespace().collect::<Vec<_>>());
+    command.env("ENGRAM_TEST_CONTROLLERS", "Namespace, garbage-collector");
     let child = command.stderr(Stdio::null()).spawn().expect("it starts");
     let mut apiserver = Server { child, port: secure_port };
     eventually("it listens", async || TcpStream::connect(("127.0.0.1", secure_port)).await.ok())
@@ -68,7 +70,22 @@ async fn envtest_starts_engram_under_the_names_etcd_and_kube_apiserver() {
     let mut admin =
         Client::connect(secure_port, Some(&servers.pair.certificate), Some(&admin)).await;
     assert_eq!(admin.get("/api/v1/namespaces/default").await.0, 200);
+    check_chosen_controllers(&mut admin).await;
     assert_eq!(std::fs::read_dir(&certs).expect("a folder").count(), files.len());
     assert!(apiserver.stop(Signal::TERM).await.0.success());
     etcd.stop(Signal::TERM).await;
+}
+
+async fn check_chosen_controllers(admin: &mut Client) {
+    let owner = json!({"metadata": {"name": "a"}});
+    let (_, owner) = admin.send("POST /api/v1/namespaces", &[], &owner).await;
+    let uid = &owner["metadata"]["uid"];
+    let reference = json!({"apiVersion": "v1", "kind": "Namespace", "name": "a", "uid": uid});
+    let dependent = json!({"metadata": {"name": "b", "ownerReferences": [reference]}});
+    assert_eq!(admin.send("POST /api/v1/namespaces", &[], &dependent).await.0, 201);
+    admin.send("DELETE /api/v1/namespaces/a", &[], &Value::Null).await;
+    wait_until("both are gone", async || admin.get("/api/v1/namespaces/b").await.0 == 404).await;
+    for others in ["/api/v1/serviceaccounts", "/api/v1/nodes"] {
+        assert_eq!(admin.get(others).await.1["items"], json!([]));
+    }
 }

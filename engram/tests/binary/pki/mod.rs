@@ -18,4 +18,5 @@ mod oidc;
 mod oidc_provider;
 mod review_webhooks;
 mod rotation;
+mod tuning;
 mod unenforced;

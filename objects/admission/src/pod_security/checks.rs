@@ -59,7 +59,7 @@ const fn strict(from: u64, find: fn(Pod<'_>, u64) -> Option<Violation>) -> Secur
 }
 
 /// The last minor version that changed a check. Later versions use its checks.
-const NEWEST: u64 = 37;
+const NEWEST: u64 = values::release::MINOR;
 
 /// All checks, in the order in which violations are reported.
 const CHECKS: [SecurityCheck; 19] = [

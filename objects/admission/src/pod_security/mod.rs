@@ -8,11 +8,13 @@ mod baseline;
 mod checks;
 pub(super) mod configuration;
 mod existing;
+mod metrics;
 mod policy;
 mod restricted;
 
 use std::collections::HashSet;
 
+use api_base::metrics::MetricFamily;
 use api_base::status::{Status, quoted};
 use async_trait::async_trait;
 use registry::admission::{AdmissionAttributes, AdmissionOperation, ClusterView, Phase, Plugin};
@@ -21,6 +23,7 @@ use schema::Value;
 
 use self::checks::{Pod, items};
 use self::configuration::PodSecurityConfiguration;
+use self::metrics::PodSecurityMetrics;
 use self::policy::{BadLabel, Policy, SecurityLevel};
 use super::NAMESPACES;
 
@@ -29,7 +32,10 @@ pub(super) const NAME: &str = "PodSecurity";
 
 /// Checks pods and pod templates against the labels of their namespace, and validates those labels.
 #[derive(Debug)]
-pub(super) struct PodSecurity(pub(super) PodSecurityConfiguration);
+pub(super) struct PodSecurity {
+    configuration: PodSecurityConfiguration,
+    metrics: PodSecurityMetrics,
+}
 
 /// The part of an object that PodSecurity checks.
 #[derive(Debug, Clone, Copy)]
@@ -77,6 +83,10 @@ impl Plugin for PodSecurity {
             && PodSubject::of(&request.target.resource).is_some()
     }
 
+    fn metrics(&self) -> Vec<MetricFamily> {
+        self.metrics.collect()
+    }
+
     async fn validate(
         &self,
         cluster: ClusterView<'_>,
@@ -89,6 +99,10 @@ impl Plugin for PodSecurity {
 }
 
 impl PodSecurity {
+    pub(super) fn new(configuration: PodSecurityConfiguration) -> Self {
+        Self { configuration, metrics: PodSecurityMetrics::new() }
+    }
+
     /// Rejects an object that violates its policy, and otherwise returns the warnings for it.
     async fn evaluate(
         &self,
@@ -97,35 +111,68 @@ impl PodSecurity {
         new: &Value,
     ) -> Result<Vec<String>, Status> {
         let AdmissionAttributes { context, target, old, .. } = *request;
-        let resource = &target.resource;
-        let subresource = target.subresource.as_deref();
-        match PodSubject::of(resource) {
-            Some(PodSubject::Labels) if subresource.is_none() => {
-                self.0.check_labels(cluster, resource, new, old).await
-            }
-            Some(PodSubject::Pod) if subresource.is_none_or(|name| !HARMLESS.contains(&name)) => {
-                if self.0.exempts(context, new, new)
-                    || old.is_some_and(|old| !changes_containers(new, old))
-                {
-                    return Ok(Vec::new());
+        let (pod, is_template) =
+            match (PodSubject::of(&target.resource), target.subresource.as_deref()) {
+                (Some(PodSubject::Labels), None) => {
+                    return self
+                        .configuration
+                        .check_labels(cluster, &target.resource, new, old)
+                        .await;
                 }
-                let policy =
-                    self.0.namespace_policy(cluster, object::text(new, "namespace")).await?;
-                policy.check_pod(context, resource, new)
-            }
-            Some(PodSubject::Template(place)) if subresource.is_none() => {
-                let Some(template) = new.pointer(place) else { return Ok(Vec::new()) };
-                if self.0.exempts(context, new, template) {
-                    return Ok(Vec::new());
+                (Some(PodSubject::Pod), part) if part.is_none_or(|it| !HARMLESS.contains(&it)) => {
+                    (Some(new), false)
                 }
-                let policy = self.0.namespace_policy(cluster, object::text(new, "namespace")).await;
-                // A template is never rejected, even if its namespace cannot be read.
-                Ok(policy
-                    .map(|it| it.audit_and_warn(context, Pod::of(template)))
-                    .unwrap_or_default())
-            }
-            _ => Ok(Vec::new()),
+                (Some(PodSubject::Template(place)), None) => (new.pointer(place), true),
+                _ => (None, false),
+            };
+        let Some(pod) = pod else { return Ok(Vec::new()) };
+        if self.configuration.exempts(context, new, pod) {
+            self.metrics.record_exemption(request);
+            return Ok(Vec::new());
         }
+        if !is_template && old.is_some_and(|old| !changes_containers(new, old)) {
+            return Ok(Vec::new());
+        }
+        let policy = self.configuration.namespace_policy(cluster, object::text(new, "namespace"));
+        match policy.await.inspect_err(|_| self.metrics.record_error(request, true)) {
+            // A template is never rejected, even if its namespace cannot be read.
+            Err(_) if is_template => Ok(Vec::new()),
+            policy => self.check_pod(request, &policy?, pod, is_template),
+        }
+    }
+
+    /// Applies the standards for auditing, enforcing and warning, and returns the warnings.
+    fn check_pod(
+        &self,
+        request: &AdmissionAttributes<'_>,
+        NamespacePolicy { policy, bad }: &NamespacePolicy,
+        pod: &Value,
+        is_template: bool,
+    ) -> Result<Vec<String>, Status> {
+        let AdmissionAttributes { context, target, .. } = *request;
+        let find_violation = |mode: &str, standard: policy::Standard| {
+            let fault = standard.violation_message(Pod::of(pod))?;
+            self.metrics.record_decision(request, mode, standard, "deny");
+            Some(format!("PodSecurity {}: {fault}", quoted(&standard.to_string())))
+        };
+        if let Some(errors) = BadLabel::errors(bad).aggregate() {
+            self.metrics.record_error(request, false);
+            annotate_audit(context, "error", || format!("Failed to parse policy: {errors}"));
+        }
+        if let Some(fault) = find_violation("audit", policy.audit) {
+            annotate_audit(context, "audit-violations", || format!("would violate {fault}"));
+        }
+        if !is_template {
+            annotate_audit(context, "enforce-policy", || policy.enforce.to_string());
+            if let Some(fault) = find_violation("enforce", policy.enforce) {
+                let reason = format!("violates {fault}");
+                let name = object::text(pod, "name");
+                return Err(Status::forbidden("", target.resource.plural(), name, &reason));
+            }
+            self.metrics.record_decision(request, "enforce", policy.enforce, "allow");
+        }
+        let warning = find_violation("warn", policy.warn);
+        Ok(warning.map(|fault| format!("would violate {fault}")).into_iter().collect())
     }
 }
 
@@ -256,53 +303,6 @@ fn changes_containers(new: &Value, old: &Value) -> bool {
 struct NamespacePolicy {
     policy: Policy,
     bad: Vec<BadLabel>,
-}
-
-impl NamespacePolicy {
-    /// Rejects a pod that violates the enforced standard, and otherwise returns the warnings for
-    /// it.
-    fn check_pod(
-        &self,
-        context: &RequestContext,
-        resource: &ServedResource,
-        pod: &Value,
-    ) -> Result<Vec<String>, Status> {
-        let enforce = self.policy.enforce;
-        annotate_audit(context, "enforce-policy", || enforce.to_string());
-        let fault = enforce.violation_message(Pod::of(pod));
-        let warnings = self.audit_and_warn(context, Pod::of(pod));
-        let Some(fault) = fault else { return Ok(warnings) };
-        let reason = format!("violates PodSecurity {}: {fault}", quoted(&enforce.to_string()));
-        Err(Status::forbidden(
-            resource.group(),
-            resource.plural(),
-            object::text(pod, "name"),
-            &reason,
-        ))
-    }
-
-    /// Records violations of the audit standard in the audit log, and returns warnings for
-    /// violations of the warn standard.
-    fn audit_and_warn(&self, context: &RequestContext, pod: Pod<'_>) -> Vec<String> {
-        let Policy { audit, warn, .. } = self.policy;
-        if self.bad.is_empty() && self.policy.is_privileged() {
-            return Vec::new();
-        }
-        let violation = |standard: policy::Standard| {
-            let fault = standard.violation_message(pod)?;
-            let standard = quoted(&standard.to_string());
-            Some(format!("would violate PodSecurity {standard}: {fault}"))
-        };
-        if context.annotations.is_some() {
-            if let Some(errors) = BadLabel::errors(&self.bad).aggregate() {
-                annotate_audit(context, "error", || format!("Failed to parse policy: {errors}"));
-            }
-            if let Some(fault) = violation(audit) {
-                annotate_audit(context, "audit-violations", || fault);
-            }
-        }
-        violation(warn).into_iter().collect()
-    }
 }
 
 /// Adds an annotation to the request's audit events.

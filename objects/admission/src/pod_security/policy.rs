@@ -29,7 +29,7 @@ impl SecurityLevel {
         Self::ALL.into_iter().find(|level| level.name() == text)
     }
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Privileged => "privileged",
             Self::Baseline => "baseline",

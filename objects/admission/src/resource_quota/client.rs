@@ -73,7 +73,7 @@ impl NamespaceQuotas {
         dry_run: bool,
     ) -> Result<bool, Status> {
         let before = revision_of(writing);
-        let Attempt::Done(after) = writing.write(&quota, dry_run, None).await? else {
+        let Attempt::Done(after) = writing.write(&quota, dry_run).await? else {
             return Ok(false);
         };
         if !dry_run {

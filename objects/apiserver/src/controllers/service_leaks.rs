@@ -19,13 +19,13 @@ use schema::Value;
 
 const PERIOD: Duration = Duration::from_secs(30);
 /// The number of consecutive passes in which an allocation must be unused before it is freed. The
-/// first and last pass are one minute apart, which is the timeout of a write.
+/// first and last pass are at least as far apart as the timeout of a write.
 const PASSES_UNUSED: u32 = 3;
 const SERVICES: (&str, &str, &str) = ("", "v1", "services");
 const ADDRESSES: (&str, &str, &str) = ("networking.k8s.io", "v1", "ipaddresses");
 
 /// Periodically frees leaked cluster IPs and node ports, until the future is dropped.
-pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>) {
+pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>, request_timeout: Duration) {
     let (mut addresses, mut ports) = (UnusedAddresses::default(), UnusedPorts::default());
     registry.ready().await;
     loop {
@@ -35,7 +35,7 @@ pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>) {
         if let Err(error) = ports.pass(&registry).await {
             tracing::warn!(error = error.message, "failed to look for leaked node ports");
         }
-        tokio::time::sleep(PERIOD).await;
+        tokio::time::sleep(PERIOD.max(request_timeout / (PASSES_UNUSED - 1))).await;
     }
 }
 

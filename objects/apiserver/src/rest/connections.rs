@@ -24,8 +24,8 @@ use tokio_rustls::server::TlsStream;
 use super::connection_limits::{CountedSocket, OpenRequests};
 use super::in_process::InProcessService;
 use super::limits::{
-    CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, IDLE_TIMEOUT, REQUEST_TIMEOUT,
-    STREAM_WINDOW_BYTES, STREAMS_PER_CONNECTION_MAX,
+    CONNECTION_WINDOW_BYTES, HANDSHAKE_TIMEOUT, HEAD_BYTES_MAX, IDLE_TIMEOUT, STREAM_WINDOW_BYTES,
+    STREAMS_PER_CONNECTION_MAX,
 };
 use super::recheck::ConnectionRecheck;
 use super::request_info::Peer;
@@ -91,7 +91,8 @@ pub(crate) async fn serve(
     drop(incoming);
     let ended = async { while connections.join_next().await.is_some() {} };
     // Connections that are still open after the timeout are closed by dropping their tasks.
-    let (_, ()) = tokio::join!(tokio::time::timeout(REQUEST_TIMEOUT, ended), in_process.drain());
+    let timeout = state.request_timeout;
+    let (_, ()) = tokio::join!(tokio::time::timeout(timeout, ended), in_process.drain(timeout));
     drop(connections);
     state.writes.finished().await;
     if let Some(log) = &state.audit {
@@ -146,10 +147,14 @@ async fn serve_http(
     let peer = socket.peer_addr().ok().map(|address| Peer(address.ip().to_canonical()));
     let presented = Arc::new(ClientCertificates::new(session.peer_certificates()));
     let is_http2 = session.alpn_protocol() == Some(b"h2");
-    let (shutdown, requests) = (state.shutdown.clone(), OpenRequests::default());
+    let (shutdown, requests) = (state.shutdown.child_token(), OpenRequests::default());
+    let goaway = shutdown.clone();
     let counter = requests.clone();
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         let (state, presented) = (Arc::clone(&state), Arc::clone(&presented));
+        if is_http2 && rand::random::<f64>() < state.goaway_chance {
+            goaway.cancel();
+        }
         if let Some(peer) = peer {
             request.extensions_mut().insert(peer);
         }

@@ -12,7 +12,6 @@ use http::{HeaderValue, StatusCode, Version};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
-use super::limits::REQUEST_TIMEOUT;
 use super::response::{self, HttpResponse};
 
 /// The longest pause between the ends of two watches. *Source*: kube-apiserver ends at least 200
@@ -65,11 +64,10 @@ impl Draining {
 
     /// Waits for the running requests if new requests get 429. Then cancels `closing`, which closes
     /// the port, and ends the watches.
-    pub(crate) async fn run(&self, closing: &CancellationToken) {
+    pub(crate) async fn run(&self, closing: &CancellationToken, timeout: Duration) {
         if let Some(requests) = &self.requests {
             // The semaphore is fair, so no new request gets a permit during this wait.
-            let _all =
-                tokio::time::timeout(REQUEST_TIMEOUT, requests.acquire_many(ALL_REQUESTS)).await;
+            let _all = tokio::time::timeout(timeout, requests.acquire_many(ALL_REQUESTS)).await;
             requests.close();
         }
         closing.cancel();

@@ -27,7 +27,7 @@ use http_body_util::BodyExt as _;
 use super::body::RequestBody;
 use super::completion::EarlyResponse;
 use super::inflight::{self, InflightPermit};
-use super::limits::{REQUEST_TIMEOUT, UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
+use super::limits::{UNREAD_BYTES_MAX, UNREAD_TIMEOUT};
 use super::load::RequestLoad;
 use super::metrics::{AbandonGuard, AlreadyCounted, GaugeGuard, Labels};
 use super::request_info::{self, RequestInfo};
@@ -104,7 +104,7 @@ impl ApiState {
                 return Ok(stream.await);
             }
             // WithRequestDeadline
-            let deadline = RequestDeadline::start(&info)?;
+            let deadline = RequestDeadline::start(&info, self.request_timeout)?;
             // WithPriorityAndFairness, or WithMaxInFlightLimit
             let seat = self.take_seat(&info, notes.class.as_deref(), deadline).await;
             let seat = seat.inspect_err(|_| notes.is_dropped = true)?;
@@ -364,8 +364,8 @@ struct RequestDeadline {
 
 impl RequestDeadline {
     /// *Errors*: 400, if the `timeout` parameter is not a duration.
-    fn start(info: &RequestInfo) -> Result<Self, Rejection> {
-        let timeout = parse_timeout(info)
+    fn start(info: &RequestInfo, longest: Duration) -> Result<Self, Rejection> {
+        let timeout = parse_timeout(info, longest)
             .map_err(|status| response::from_status(&status, info.error_form()))?;
         Ok(RequestDeadline { timeout, at: tokio::time::Instant::now() + timeout })
     }
@@ -430,16 +430,14 @@ fn audit_id(headers: &HeaderMap) -> String {
 }
 
 /// Parses the `timeout` query parameter as a Go duration, capped at the server's request timeout.
-fn parse_timeout(info: &RequestInfo) -> Result<Duration, Status> {
+fn parse_timeout(info: &RequestInfo, longest: Duration) -> Result<Duration, Status> {
     let text = info.query.first("timeout").filter(|text| !text.is_empty());
     match text.map(values::duration::parse) {
-        Some(Ok(nanos @ 1..)) => {
-            Ok(Duration::from_nanos(nanos.unsigned_abs()).min(REQUEST_TIMEOUT))
-        }
+        Some(Ok(nanos @ 1..)) => Ok(Duration::from_nanos(nanos.unsigned_abs()).min(longest)),
         Some(Err(error)) if !info.is_connection() && info.attributes.action().verb != "watch" => {
             let message = format!("invalid timeout specified in the request URL - {error}");
             Err(Status::bad_request(message))
         }
-        _ => Ok(REQUEST_TIMEOUT),
+        _ => Ok(longest),
     }
 }

@@ -20,7 +20,7 @@ use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
+use super::limits::{SEND_TIMEOUT, UNREAD_TIMEOUT};
 use super::request_info::RequestInfo;
 use super::response::{self, Body, HttpResponse};
 use super::state::ApiState;
@@ -133,7 +133,7 @@ async fn tunnel(client: OnUpgrade, server: OnUpgrade) {
         copy(&mut from_server, &mut to_client).await;
         // A socket that is closed while the client is still sending is reset, and loses its last
         // bytes.
-        close(&mut to_client, REQUEST_TIMEOUT).await;
+        close(&mut to_client, SEND_TIMEOUT).await;
     };
     let up = async {
         copy(&mut from_client, &mut to_server).await;

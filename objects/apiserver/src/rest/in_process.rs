@@ -22,7 +22,6 @@ use rustls::pki_types::CertificateDer;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::limits::REQUEST_TIMEOUT;
 use super::recheck::ConnectionRecheck;
 use super::request_info::Peer;
 use super::state::ApiState;
@@ -73,8 +72,8 @@ impl InProcessService {
     }
 
     /// Waits for the open requests of a stopping server, and cuts them off after a timeout.
-    pub(super) async fn drain(&self) {
-        drop(tokio::time::timeout(REQUEST_TIMEOUT, self.open.closed()).await);
+    pub(super) async fn drain(&self, timeout: std::time::Duration) {
+        drop(tokio::time::timeout(timeout, self.open.closed()).await);
         self.open.send_replace(());
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 /// The maximum size of a request body, in bytes. Compat: the same as in kube-apiserver.
 pub(crate) const BODY_BYTES_MAX: usize = 3 * 1024 * 1024;
-/// The timeout of requests other than watches.
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the client of an upgraded connection may take to accept data.
+pub(crate) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a write that has reached the store continues after its client has disconnected.
 pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout of a TLS handshake.

@@ -115,6 +115,7 @@ pub(crate) struct ApiMetrics {
     durations: Family<Histogram, 8>,
     sli_durations: Family<Histogram, 7>,
     terminations: Family<IntCounter, 8>,
+    deprecated: Family<IntGauge, 5>,
     expiries: Family<Histogram, 0>,
     pub(crate) client_expiry: Histogram,
     inflight: Family<IntGauge, 1>,
@@ -174,6 +175,12 @@ impl ApiMetrics {
                 append(LABELS, &["code"]),
             )
             .limit(SERIES_MAX),
+            deprecated: Family::gauge(
+                "apiserver_requested_deprecated_apis",
+                "1 for each deprecated API that has been requested.",
+                ["group", "version", "resource", "subresource", "removed_release"],
+            )
+            .limit(SERIES_MAX),
             client_expiry: expiries.series([]),
             expiries,
             reading: inflight.series(["readOnly"]),
@@ -203,6 +210,19 @@ impl ApiMetrics {
         self.terminations.series(append(Labels::of(info).values(), &[code.as_str()])).inc();
     }
 
+    /// Records a request for a deprecated API, also in its audit event.
+    pub(crate) fn record_deprecated(&self, info: &RequestInfo, removed_in: Option<&str>) {
+        let Labels { group, version, resource, subresource, .. } = &Labels::of(info);
+        self.deprecated
+            .series([group, version, resource, subresource, removed_in.unwrap_or("")])
+            .set(1);
+        let Some(annotations) = &info.annotations else { return };
+        annotations.add("k8s.io/deprecated".to_owned(), "true".to_owned());
+        if let Some(release) = removed_in {
+            annotations.add("k8s.io/removed-release".to_owned(), release.to_owned());
+        }
+    }
+
     /// Records a request for an extension server that is unavailable.
     pub(crate) fn record_unavailable_extension(&self, group: &str, version: &str) {
         self.terminations.series(["", group, version, "", "", "", "aggregator", "503"]).inc();
@@ -227,6 +247,7 @@ impl ApiMetrics {
             self.durations.collect(),
             self.sli_durations.collect(),
             self.terminations.collect(),
+            self.deprecated.collect(),
             self.expiries.collect(),
             self.inflight.collect(),
             self.long_running.collect(),

@@ -8,6 +8,7 @@ use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, LOC
 use http::{HeaderValue, Method, StatusCode};
 use schema::Value;
 use serde_json::json;
+use values::release;
 
 use super::diagnostics::{self, CheckResult, Diagnostics};
 use super::discovery::{Discovery, TaggedDocument};
@@ -19,7 +20,7 @@ use super::response::{self, HttpResponse};
 use super::state::ApiState;
 
 /// The Kubernetes version whose API is served.
-pub const KUBERNETES_VERSION: &str = "v1.37.0";
+pub const KUBERNETES_VERSION: &str = release::VERSION;
 
 /// Handles a request for a non-resource path. *Errors*: the request is rejected. An unknown path is
 /// not an error, but a plain 404 response.
@@ -106,6 +107,7 @@ impl Diagnostics for ApiState {
         families.extend(self.audit.iter().flat_map(|log| log.metrics()));
         families.extend(self.registry.plugin_metrics());
         families.extend(self.registry.cache_metrics());
+        families.extend(self.registry.count_metrics());
         families.extend(self.health.metrics());
         families
     }
@@ -184,11 +186,11 @@ fn version(info: &RequestInfo) -> Result<HttpResponse, Status> {
 pub(super) fn version_document() -> Value {
     json!({
         "major": "1",
-        "minor": "37",
+        "minor": release::MINOR.to_string(),
         "emulationMajor": "1",
-        "emulationMinor": "37",
+        "emulationMinor": release::MINOR.to_string(),
         "minCompatibilityMajor": "1",
-        "minCompatibilityMinor": "36",
+        "minCompatibilityMinor": (release::MINOR - 1).to_string(),
         "gitVersion": KUBERNETES_VERSION,
         "gitCommit": "",
         "gitTreeState": "",

@@ -70,7 +70,7 @@ impl ProcessInfo {
     pub(super) fn describe_status(&self, paths: &[&str]) -> (String, Value) {
         let up = Timestamp::now().duration_since(self.started).as_secs().max(0);
         let version = KUBERNETES_VERSION.trim_start_matches('v');
-        let emulated = version.rsplit_once('.').map_or(version, |(minor, _)| minor);
+        let emulated = values::release::RELEASE;
         let text = format!(
             "\nStarted: {}\nUp: {} hr {:02} min {:02} sec\nBinary version: {version}\n\
              Emulation version: {emulated}\nPaths: {}\n",

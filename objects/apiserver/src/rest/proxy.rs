@@ -15,7 +15,6 @@ use resources::core::service::resolver::ServiceResolver;
 use tokio::time::{Instant, timeout_at};
 
 use super::forward;
-use super::limits::REQUEST_TIMEOUT;
 use super::request_info::RequestInfo;
 use super::response::{self, HttpResponse};
 use super::state::ApiState;
@@ -124,7 +123,7 @@ fn limit_lifetime(state: &ApiState, info: &RequestInfo, response: HttpResponse) 
         {
             return chunks.take_until(state.shutdown.clone().cancelled_owned()).boxed();
         }
-        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        let deadline = Instant::now() + state.request_timeout;
         Box::pin(stream::unfold(chunks, move |mut chunks| async move {
             let next = timeout_at(deadline, chunks.next()).await;
             Some((next.unwrap_or_else(|late| Some(Err(late.into())))?, chunks))

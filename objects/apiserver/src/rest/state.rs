@@ -38,6 +38,8 @@ pub(crate) struct ApiState {
     pub(crate) seats: Arc<InflightLimits>,
     pub(crate) writes: Arc<RunningWrites>,
     pub(crate) apis: Arc<RuntimeConfig>,
+    pub(crate) request_timeout: std::time::Duration,
+    pub(crate) goaway_chance: f64,
     pub(crate) watch_turns: Arc<WatchTurns>,
     /// The server's `host:port`, as reported in discovery.
     pub(crate) address: String,

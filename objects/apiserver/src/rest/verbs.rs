@@ -48,8 +48,10 @@ pub(crate) async fn handle(
     };
     // Compat: every response for a deprecated version carries the warning.
     let resource = state.registry.resource(&facts.group, &facts.version, &facts.plural);
-    if let Some(resource) = resource {
-        warn_of_version(&mut response, &resource);
+    if let Some(warning) = resource.and_then(|it| it.deprecation_warning()) {
+        warn_of_version(&mut response, warning);
+        let removed_in = facts.deprecated.as_ref().and_then(|it| it.removed_in.as_deref());
+        state.metrics.record_deprecated(info, removed_in);
     }
     Ok(response)
 }

@@ -6,7 +6,6 @@
 use std::collections::HashSet;
 
 use http::header::WARNING;
-use registry::ServedResource;
 
 use super::response::{self, HttpResponse};
 
@@ -28,8 +27,7 @@ pub(crate) fn warn(response: &mut HttpResponse, warnings: &[String]) {
 
 /// Adds the deprecation warning of a resource's API version. Compat: it comes before all other
 /// warnings.
-pub(crate) fn warn_of_version(response: &mut HttpResponse, resource: &ServedResource) {
-    let Some(warning) = resource.deprecation_warning() else { return };
+pub(crate) fn warn_of_version(response: &mut HttpResponse, warning: String) {
     let SentWarnings(others) = response.extensions_mut().remove().unwrap_or_default();
     set_warnings(response, std::iter::once(&warning).chain(&others));
 }

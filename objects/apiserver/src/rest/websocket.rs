@@ -26,7 +26,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
 use super::forward::ByteChunks;
-use super::limits::{REQUEST_TIMEOUT, UNREAD_TIMEOUT};
+use super::limits::{SEND_TIMEOUT, UNREAD_TIMEOUT};
 use super::negotiate::Encoding;
 use super::protobuf::LENGTH_BYTES;
 use super::request_info::{self, RequestInfo};
@@ -169,7 +169,7 @@ async fn send(upgrade: OnUpgrade, mut messages: BoxStream<'static, io::Result<Me
         };
         let Some(message) = message else { break };
         let Ok(message) = message else { return };
-        if !matches!(timeout(REQUEST_TIMEOUT, socket.send(message)).await, Ok(Ok(()))) {
+        if !matches!(timeout(SEND_TIMEOUT, socket.send(message)).await, Ok(Ok(()))) {
             return;
         }
     }

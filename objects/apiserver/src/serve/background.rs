@@ -87,7 +87,7 @@ pub(super) async fn run_controllers(
     };
     // Order: this does not wait for startup, which a leaked address of the `kubernetes` Service
     // would block.
-    let leaks = service_leaks::free_leaked_addresses(Arc::clone(&registry));
+    let leaks = service_leaks::free_leaked_addresses(Arc::clone(&registry), state.request_timeout);
     tokio::join!(
         definitions,
         leaks,

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use api_base::access::authn::Authenticator;
 use api_base::access::client_certificate::ClientCaFiles;
 use api_base::access::tokens::Tokens;
+use api_base::access::user::{MASTERS, User};
 use api_base::calls::NodeCaller;
 use credentials::TrustedCertificates;
 use credentials::reload::{FileError, PairFiles, Reloading};
@@ -86,8 +87,12 @@ impl ServerIdentity {
 
     pub(super) fn authenticator(&self, options: &Options) -> Result<Authenticator, ServeError> {
         let tokens = options.token_file.as_deref().map(Tokens::read).transpose()?;
+        let mut tokens = tokens.unwrap_or_default();
+        if let Some(token) = options.controllers_token.clone() {
+            tokens.add(token, User::named("system:kube-controller-manager", MASTERS));
+        }
         let (cas, headers) = (self.client_cas.clone(), self.front_proxy.headers.clone());
-        Ok(Authenticator::new(tokens.unwrap_or_default(), cas, headers, options.anonymous))
+        Ok(Authenticator::new(tokens, cas, headers, options.anonymous))
     }
 
     pub(super) fn aggregator(&self) -> Arc<Aggregator> {

@@ -52,6 +52,8 @@ pub struct Options {
     pub deny_list: Option<Arc<dyn crate::rest::DenyList>>,
     /// The file of static bearer tokens.
     pub token_file: Option<PathBuf>,
+    /// A token with all rights, for controllers in this process that can get no certificate.
+    pub controllers_token: Option<String>,
     /// The OpenID providers whose tokens are accepted.
     pub authentication: Option<AuthenticationSource>,
     /// The webhook that authenticates bearer tokens.
@@ -84,6 +86,14 @@ pub struct Options {
     pub tls: TlsLimits,
     /// The maximum number of open connections. Further clients wait in the kernel's queue.
     pub connections_max: usize,
+    /// The timeout of requests that are not long-running.
+    pub request_timeout: Duration,
+    /// The probability that an HTTP/2 request makes its client move to a new connection.
+    pub goaway_chance: f64,
+    /// How long Events are kept, if not for the default time. Zero keeps them for ever.
+    pub event_ttl: Option<Duration>,
+    /// Whether the server maintains the endpoints of the `kubernetes` Service.
+    pub publishes_endpoint: bool,
     /// The settings that disable built-in APIs.
     pub apis: Arc<RuntimeConfig>,
     /// The range of Service cluster IPs, or a comma-separated pair with a range of each IP family.
@@ -128,6 +138,7 @@ pub struct Options {
 /// The default connection limit: twenty for each of the 5,000 nodes in the largest cluster that
 /// Kubernetes supports.
 const CONNECTIONS_MAX: usize = 100_000;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The default compaction interval. Compat: kube-apiserver's default.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -147,6 +158,7 @@ impl Options {
             past: None,
             deny_list: None,
             token_file: None,
+            controllers_token: None,
             authentication: None,
             token_webhook: None,
             tokens: TokenOptions::default(),
@@ -163,6 +175,10 @@ impl Options {
             policies: Arc::default(),
             tls: TlsLimits::default(),
             connections_max: CONNECTIONS_MAX,
+            request_timeout: REQUEST_TIMEOUT,
+            goaway_chance: 0.0,
+            event_ttl: None,
+            publishes_endpoint: true,
             apis: Arc::default(),
             service_cidr: "10.0.0.0/24".to_owned(),
             node_ports: PortRange::default(),

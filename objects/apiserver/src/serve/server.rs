@@ -2,7 +2,6 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use admission;
 use api_base::access::issuer::{Issuer, KeyFileError};
@@ -115,19 +114,14 @@ pub fn serve_connections(
     let public = SocketAddr::new(address.ip(), options.advertise_port.unwrap_or(address.port()));
     let issuance = Issuance::new(&options, ranges.primary, address);
     let identity = ServerIdentity::load(&options, &issuance)?;
+    let assumed = cluster_assumptions(&identity, ranges, &options, public);
     let authenticator = identity.authenticator(&options)?;
     let tls = ServingTls::new(Arc::clone(&identity.serving), &options)?;
     let nodes = options.kubelets.caller(&options.cert_dir)?;
     let certificates = identity.expiries(&options, &nodes);
     let issuer =
         Arc::new(Issuer::open(options.tokens.clone(), &token_key_file(&options.cert_dir))?);
-    let kinds = KINDS.with_more_kinds(resource_metrics::KINDS);
-    let registry = Registry::new(kinds, storage, registry_options(&options, Arc::clone(&issuer)))
-        .map_err(|error| ServeError::Option(error.to_string()))?;
-    admission::install(&registry, &options.admission);
-    if options.simulated_metrics {
-        resource_metrics::serve(&registry);
-    }
+    let registry = open_registry(&options, storage, &issuer)?;
     let (authenticator, logins) = add_token_checks(authenticator, &options, &registry, &issuer)?;
     let compacting = background::run_compactors(Arc::clone(&registry), options.compaction_interval);
     let authorization = Authorization::open(&options)?;
@@ -139,6 +133,8 @@ pub fn serve_connections(
         watch_turns: WatchTurns::start().into(),
         documents: Documents::new(&registry, aggregator.clone(), options.apis.clone()).into(),
         apis: options.apis,
+        request_timeout: options.request_timeout,
+        goaway_chance: options.goaway_chance,
         writes: Arc::default(),
         large: Arc::default(),
         past: options.past.map(rest::PastViews::start),
@@ -160,7 +156,6 @@ pub fn serve_connections(
     });
     let store = background::probe_stores(Arc::clone(&registry), steps.store.clone(), heartbeat);
     let following = join(logins, authorization.follow(Arc::clone(&registry)));
-    let assumed = cluster_assumptions(&identity, ranges, options.advertise, public, heartbeat);
     let maintaining =
         bootstrap::maintain(registry, assumed, steps.objects.clone(), shutdown.announced.clone());
     let kubelet_user = options.kubelets.generated_user();
@@ -183,12 +178,28 @@ fn open_port(address: SocketAddr) -> Result<(TcpListener, SocketAddr), ServeErro
     Ok((listener, SocketAddr::new(address.ip(), port)))
 }
 
+fn open_registry(
+    options: &Options,
+    storage: Arc<dyn Storage>,
+    issuer: &Arc<Issuer>,
+) -> Result<Arc<Registry>, ServeError> {
+    let kinds = KINDS.with_more_kinds(resource_metrics::KINDS);
+    let registry = Registry::new(kinds, storage, registry_options(options, Arc::clone(issuer)))
+        .map_err(|error| ServeError::Option(error.to_string()))?;
+    admission::install(&registry, &options.admission);
+    if options.simulated_metrics {
+        resource_metrics::serve(&registry);
+    }
+    Ok(registry)
+}
+
 fn registry_options(options: &Options, issuer: Arc<Issuer>) -> RegistryOptions {
     RegistryOptions {
         service_cidr: options.service_cidr.clone(),
         node_ports: options.node_ports,
         policy: (!options.allow_privileged).then_some::<ClusterPolicy>(privileges::reject),
         issuer: Some(issuer),
+        event_ttl: options.event_ttl,
         other_stores: options.other_stores.clone(),
         ..Default::default()
     }
@@ -296,18 +307,16 @@ pub(super) fn url_of(address: SocketAddr) -> String {
 fn cluster_assumptions(
     identity: &ServerIdentity,
     ranges: ServiceRanges,
-    advertise: Option<IpAddr>,
+    options: &Options,
     address: SocketAddr,
-    heartbeat: Option<Duration>,
 ) -> ClusterAssumptions {
+    let ip = options.advertise.unwrap_or(address.ip()).to_canonical();
+    let ip = options.publishes_endpoint.then_some(ip);
     ClusterAssumptions {
-        heartbeat,
+        heartbeat: options.heartbeat,
         service_ranges: ranges,
         port: address.port(),
-        published: published_ip(
-            advertise.unwrap_or(address.ip()).to_canonical(),
-            ranges.primary.family(),
-        ),
+        published: ip.and_then(|ip| published_ip(ip, ranges.primary.family())),
         client_cas: identity.client_cas.clone(),
         request_headers: identity.front_proxy.headers.clone(),
     }

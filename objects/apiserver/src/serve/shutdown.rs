@@ -15,6 +15,7 @@ use crate::rest::{Draining, Health, HealthCheck, SHUTDOWN_CHECK};
 #[derive(Debug, Clone)]
 pub(super) struct ServerShutdown {
     delay: Duration,
+    request_timeout: Duration,
     /// The token that is cancelled when the first phase begins.
     pub(super) announced: CancellationToken,
     /// The token that is cancelled when the second phase begins.
@@ -27,6 +28,7 @@ impl ServerShutdown {
         let draining = Draining::new(options.shutdown_retry_after, options.shutdown_watch_period);
         Self {
             delay: options.shutdown_delay,
+            request_timeout: options.request_timeout,
             draining: Arc::new(draining),
             announced: CancellationToken::new(),
             closing: CancellationToken::new(),
@@ -44,7 +46,7 @@ impl ServerShutdown {
         if !self.delay.is_zero() {
             tokio::time::sleep(self.delay).await;
         }
-        self.draining.run(&self.closing).await;
+        self.draining.run(&self.closing, self.request_timeout).await;
     }
 }
 

@@ -150,7 +150,9 @@ impl Base {
 /// Applies the mutations of the default admission plugins that need no other objects.
 pub(super) fn admit(kind: &str, object: &mut Value) {
     match kind {
-        "Pod" => edit::with(object, "spec", default_toleration_seconds::add_default_tolerations),
+        "Pod" => edit::with(object, "spec", |spec| {
+            default_toleration_seconds::add_default_tolerations(spec, Default::default());
+        }),
         "Node" => taint_nodes_by_condition::taint_as_not_ready(object),
         _ => {}
     }

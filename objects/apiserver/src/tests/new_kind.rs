@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use schema::facts::{KUBERNETES_1_37, parse, parse_with_shared_types};
+use schema::facts::{BUILT_IN, parse, parse_with_shared_types};
 
 use super::*;
 
@@ -14,7 +14,7 @@ const LEASE_CANDIDATES: &str = "resource coordination.k8s.io/v1beta1 leasecandid
     verbs=create,delete,deletecollection,get,list,patch,update,watch\n";
 
 fn schema_with_lease_candidates() -> Arc<Schema> {
-    let text = format!("{KUBERNETES_1_37}{LEASE_CANDIDATES}");
+    let text = format!("{BUILT_IN}{LEASE_CANDIDATES}");
     Arc::new(parse(&text).expect("the schema text is valid"))
 }
 

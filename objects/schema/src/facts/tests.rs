@@ -5,7 +5,7 @@ use crate::types::{ListType, Omit, PatchStrategy, Shape, WireMember};
 
 #[test]
 fn the_checked_in_facts_are_read() {
-    let schema = parse(KUBERNETES_1_37).expect("the facts are well-formed");
+    let schema = parse(BUILT_IN).expect("the facts are well-formed");
     assert_eq!(schema.resources().len(), 72);
     assert!(schema.types().count() > 1200);
 }

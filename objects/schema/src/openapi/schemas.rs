@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, json};
 
-use super::custom;
+use super::{custom, descriptions};
 use crate::Value;
 use crate::types::{
     CustomVersion, Field, Gvk, ListType, MapType, Omit, PatchStrategy, RawForm, Schema, SchemaOr,
@@ -85,13 +85,16 @@ impl<'schema> Roots<'schema> {
     fn object(&mut self, id: TypeId, facts: &'schema Type) -> Value {
         let mut schema = Map::new();
         schema.insert("type".to_owned(), json!("object"));
+        if let Some(text) = descriptions::find(facts, "") {
+            set_description(text, &mut schema);
+        }
         let mut properties = Map::new();
         for field in &facts.fields {
             let mut property = self.property(field);
-            if !facts.kinds.is_empty() {
+            if let Some(text) = descriptions::find(facts, &field.json) {
+                set_description(text, &mut property);
+            } else if !facts.kinds.is_empty() {
                 describe(&field.json, &mut property);
-            } else if facts.openapi.strip_prefix(META) == Some(".ObjectMeta") {
-                describe_metadata(&field.json, &mut property);
             }
             properties.insert(field.json.to_string(), property.into());
         }
@@ -284,27 +287,6 @@ pub(super) fn describe(name: &str, property: &mut Map<String, Value>) {
         "spec" => "The desired state of the object.",
         "status" => "The most recently observed state.",
         "items" => "The objects of the list.",
-        _ => return,
-    };
-    set_description(text, property);
-}
-
-fn describe_metadata(name: &str, property: &mut Map<String, Value>) {
-    let text = match name {
-        "annotations" => "Metadata for users and tools. Selectors ignore it.",
-        "creationTimestamp" => "CreationTimestamp is a timestamp that the server sets once.",
-        "deletionGracePeriodSeconds" => "How long a deleted object has to shut down.",
-        "deletionTimestamp" => "Set on a deleted object: the end of its grace period.",
-        "finalizers" => "A deleted object stays until this list is empty.",
-        "generateName" => "Without a name, the server adds random characters to this prefix.",
-        "generation" => "Increases when the desired state changes.",
-        "labels" => "Keys and values by which selectors find the object.",
-        "managedFields" => "Which client set which fields.",
-        "name" => "Unique for the kind in its namespace. It cannot change.",
-        "namespace" => "The object's namespace. Empty for cluster-scoped kinds.",
-        "ownerReferences" => "The object is deleted when all these owners are gone.",
-        "resourceVersion" => "Changes with each write. An update with a stale value is rejected.",
-        "uid" => "Distinguishes this object from others that had the same name.",
         _ => return,
     };
     set_description(text, property);

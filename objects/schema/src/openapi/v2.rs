@@ -29,7 +29,7 @@ pub(super) fn build(documents: impl Iterator<Item = Document>) -> Document {
     let token = json!({"type": "apiKey", "name": "authorization", "in": "header"});
     let value = json!({
         "swagger": "2.0",
-        "info": {"title": "Kubernetes", "version": "v1.37.0"},
+        "info": {"title": "Kubernetes", "version": values::release::VERSION},
         "paths": paths,
         "definitions": definitions,
         "securityDefinitions": {"BearerToken": token},

@@ -7,7 +7,7 @@ fn flags_page() -> String {
     let mut page = String::from(
         "# Flags of etcd 3.7 in `engram server`\n\n\
          `engram server` accepts the flags, variables and configuration file of etcd. It\n\
-         ignores some flags, such as those for bbolt and `--unsafe-no-fsync`, and warns about\n\
+         ignores some flags, such as those for bbolt, and warns about\n\
          each that differs from its default. It refuses only v2 discovery, on a member's first\n\
          start. Every flag is also read from its variable, such as `ETCD_DATA_DIR` for\n\
          `--data-dir`, and the flag takes precedence.\n\

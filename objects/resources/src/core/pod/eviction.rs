@@ -199,7 +199,7 @@ impl Eviction<'_> {
                 }
                 return Ok(EvictionPermit::IfUnchanged);
             };
-            if let Attempt::Done(_) = writing.write(&counted, self.dry_run, None).await? {
+            if let Attempt::Done(_) = writing.write(&counted, self.dry_run).await? {
                 return Ok(EvictionPermit::Unconditional);
             }
         }
