@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use api_storage::storage::{EtcdOptions, EtcdStorage, Storage};
 use member::PARENT_VARIABLE;
 use member::store_access::reserve_port;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use server::config::LogFormat;
 use system::help;
 use system::logging;
@@ -194,11 +194,7 @@ async fn monitor_members(running: &mut [RunningMember], signals: &mut ShutdownSi
 
 async fn stop_members(running: &mut [RunningMember]) {
     for member in running.iter() {
-        let pid = member.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        if let Some(pid) = pid {
-            // The error is ignored, because the child may have just exited.
-            let _ = kill_process(pid, Signal::TERM);
-        }
+        super::command::send_signal(&member.child, Signal::TERM);
     }
     for member in running {
         drop(member.child.wait().await);

@@ -31,6 +31,8 @@ use super::signing;
 
 /// How long the startup banner waits for Kubernetes to become ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a command waits for its temporary cluster.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 /// The duration of the leader election lease. It is three times the usual value, so that a busy
 /// machine does not restart the controllers.
 const LEASE_DURATION: Duration = Duration::from_secs(45);
@@ -146,7 +148,8 @@ async fn start(
     };
     signing::follow_folder(&cert_dir, &mut controllers)?;
     options.containers.adjust_controllers(&mut controllers);
-    let deadline = tokio::time::Instant::now() + STARTUP_TIMEOUT;
+    let timeout = if options.is_temporary { COMMAND_TIMEOUT } else { STARTUP_TIMEOUT };
+    let deadline = tokio::time::Instant::now() + timeout;
     let ready = tokio::time::timeout_at(deadline, server.ready()).await.is_ok();
     let shutdown = CancellationToken::new();
     let running = watchdog.spawn(shutdown.clone(), move |health, stop| {
@@ -166,6 +169,7 @@ async fn start(
         tracing::info!(took_ms, url = server.url(), "Kubernetes is ready");
     } else {
         let faults = server.faults().join("; ");
+        anyhow::ensure!(!options.is_temporary, "Kubernetes is not ready: {faults}");
         tracing::warn!(faults, pods = ?first_pod, "Kubernetes is not ready");
     }
     Ok((server, shutdown, running))

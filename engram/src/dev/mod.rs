@@ -6,6 +6,7 @@
 //! works.
 
 mod children;
+mod command;
 mod containers;
 mod first_start;
 mod fork;
@@ -39,15 +40,22 @@ pub(crate) fn run(
     args: impl Iterator<Item = OsString>,
     find_encryption: fork::FindEncryption,
 ) -> ExitCode {
-    let name = OsString::from("engram dev");
-    let mut options = match Options::try_parse_from(std::iter::once(name).chain(args)) {
+    let args = Vec::from_iter(std::iter::once("engram dev".into()).chain(args));
+    let mut options = match Options::try_parse_from(&args) {
         Ok(options) => options,
         Err(error) => help::exit_with_usage(error),
     };
+    if let Some(flags) = args[1..].split(|arg| arg == "--").next()
+        && !options.command.is_empty()
+    {
+        return command::run(options, flags);
+    }
     help::finish(check_and_run(&mut options, find_encryption))
 }
 
 fn check_and_run(options: &mut Options, find_encryption: fork::FindEncryption) -> Result<()> {
+    options.is_temporary = command::follow_parent()?;
+    options.ephemeral |= options.is_temporary;
     // Order: invalid flags are rejected before anything is written, or removed by `--ephemeral`.
     first_start::check(options)?;
     options.fork.check(&options.data_dir)?;
@@ -89,7 +97,7 @@ fn run_single_member(options: &Options) -> Result<()> {
 }
 
 /// With `--containers`, starts the node and waits until it is ready. A failure of Kubernetes is
-/// fatal in that case, and in a fork.
+/// fatal in that case, in a fork and in a temporary cluster.
 async fn start_node(
     options: &Options,
     kubernetes: Option<&mut Kubernetes>,
@@ -97,7 +105,7 @@ async fn start_node(
 ) -> Result<()> {
     match (&options.containers.host, kubernetes, state) {
         (host, _, ready_text::Kubernetes::Failed(reason))
-            if host.is_some() || options.fork.is_fork() =>
+            if host.is_some() || options.fork.is_fork() || options.is_temporary =>
         {
             bail!("{reason}")
         }

@@ -61,6 +61,12 @@ pub(crate) struct Options {
     /// pods
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=65_000))]
     metrics_port: Option<u16>,
+    /// Run this command against a temporary cluster on free ports, and return its exit code
+    #[arg(last = true, conflicts_with_all = ["data_dir", "client_port", "kube_port", "containers"])]
+    pub(super) command: Vec<std::ffi::OsString>,
+    /// Whether this process is the cluster of such a command.
+    #[arg(skip)]
+    pub(super) is_temporary: bool,
     #[command(flatten)]
     pub(super) containers: ContainerFlags,
     #[command(flatten)]
@@ -130,6 +136,7 @@ impl Options {
         let metrics_port = self.metrics_port.map(|port| port + PORT_STEP * index as u16);
         let pairs = [
             ("local-backup-dir", self.archive().filter(|_| index == 0).map(|it| it.to_string())),
+            ("unsafe-no-fsync", self.is_temporary.then(|| "true".to_owned())),
             ("cors", self.cors.clone()),
             ("host-whitelist", self.host_whitelist.clone()),
             ("store-access", self.is_private().then(|| "owner".to_owned())),

@@ -23,6 +23,7 @@ mod ctl;
 mod ctl_members;
 mod custom_kinds;
 mod dev;
+mod dev_command;
 mod dev_restarts;
 mod discovery;
 mod distant_members;
