@@ -138,8 +138,16 @@ impl Joiner {
         given: GivenSettings,
         confirm: ConfirmFlags,
     ) -> Result<Option<LocalServer>> {
-        let offer: JoinOffer = self.call(CHECK_CALL).await?;
-        try_join_all(offer.voters.iter().map(check_reachable)).await?;
+        let began = Instant::now();
+        let offer = loop {
+            let offer: JoinOffer = self.call(CHECK_CALL).await?;
+            match try_join_all(offer.voters.iter().map(check_reachable)).await {
+                Ok(_) => break offer,
+                Err(error) if began.elapsed() >= self.wait => return Err(error),
+                Err(error) => help::print_error(&format!("waiting: {error:#}")),
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        };
         let mut plan = Vec::from_iter(self.has_foreign_data.then(|| {
             format!("Set aside the server in {folder}, which belongs to another cluster or CA.")
         }));
@@ -177,6 +185,7 @@ impl Joiner {
                 secret: self.token.secret.clone(),
                 server: self.server.clone(),
                 replace: self.replace.clone(),
+                waits: !self.wait.is_zero(),
                 version: ENGRAM_VERSION.to_owned(),
                 now_s: jiff::Timestamp::now().as_second(),
             })?;

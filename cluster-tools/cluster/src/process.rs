@@ -29,7 +29,7 @@ use super::access::{encrypt_adopted_secrets, keep_renewed};
 use super::banner::Banner;
 use super::context::{PROGRESS_INTERVAL, ServerContext, SettingsRun, StartStage};
 use super::deny_list::{self, ServerDenyList};
-use super::folder::{LocalServer, NeedsOperator, ServerPhase, save_phase};
+use super::folder::{LocalServer, NeedsOperator, RestartRequested, ServerPhase, save_phase};
 use super::maintenance::{doctor, monitor};
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
@@ -134,6 +134,11 @@ async fn finish(
     node: Option<HostFlags>,
     mut result: Result<()>,
 ) -> Result<()> {
+    let is_restart = |it: &anyhow::Error| it.is::<RepairGranted>() || it.is::<RestartRequested>();
+    if system::signals::is_stop_requested() && result.as_ref().err().is_none_or(is_restart) {
+        // The next start may be much later, when no command waits for a trial.
+        result = rollout::trial::take(&context.local.folder).map(drop);
+    }
     if result.as_ref().is_err_and(anyhow::Error::is::<RepairGranted>) {
         return Err(context.local.folder.exec_server()).context("cannot restart");
     }

@@ -36,6 +36,9 @@ pub enum CalledAs {
     Etcdutl(&'static str),
 }
 
+/// The user's `--local` flag, which the advice after an error repeats.
+static LOCAL_FLAG: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+
 /// Prints a subcommand's error, if any, and returns the exit code for its result.
 fn finish(result: Result<(), ToolError>) -> ExitCode {
     match result {
@@ -47,9 +50,13 @@ fn finish(result: Result<(), ToolError>) -> ExitCode {
         }
         Err(error) => {
             let entry = error.entry();
+            let command = format!("engram ctl {}", LOCAL_FLAG.get().map_or("", String::as_str));
             let text = format!(
                 "Error: {error}\n  {}  {}\n  cause  {}\n  next   {}\n",
-                entry.id, entry.title, entry.cause, entry.next
+                entry.id,
+                entry.title,
+                entry.cause,
+                entry.next.replace("engram ctl ", &command)
             );
             // If standard error is closed, the error cannot be reported.
             drop(std::io::stderr().lock().write_all(text.as_bytes()));

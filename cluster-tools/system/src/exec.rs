@@ -28,5 +28,8 @@ pub fn replace_process(
         None => command.env_remove(JOIN_TOKEN_VARIABLE),
     };
     logging::flush();
+    if crate::signals::is_stop_requested() {
+        return std::io::Error::other("a signal has stopped the process");
+    }
     command.exec()
 }

@@ -5,6 +5,7 @@
 //! `nohup`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -29,6 +30,8 @@ const IGNORED_SIGNALS: [Number; 8] = [
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
 static IS_RESTARTING: AtomicBool = AtomicBool::new(false);
+/// The handler itself sets this, because no listener is polled in the last steps of a shutdown.
+static IS_STOP_REQUESTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
 
 /// The listeners for the shutdown signals SIGINT, SIGTERM and SIGHUP.
 pub struct ShutdownSignals {
@@ -47,7 +50,7 @@ impl ShutdownSignals {
             // the listener is dropped.
             drop(signal(SignalKind::from_raw(number.as_raw()))?);
         }
-        Ok(ShutdownSignals {
+        let signals = ShutdownSignals {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             hang_up: match is_ignored(Number::HUP) {
@@ -56,7 +59,11 @@ impl ShutdownSignals {
             },
             quit: None,
             first: None,
-        })
+        };
+        for number in [Number::INT, Number::TERM] {
+            signal_hook::flag::register(number.as_raw(), Arc::clone(&IS_STOP_REQUESTED))?;
+        }
+        Ok(signals)
     }
 
     /// Installs the handlers of a process that may run a node. They include SIGQUIT, which the
@@ -118,7 +125,12 @@ pub fn mark_restarting() {
 
 /// Returns whether this process is stopping in order to be started again.
 pub fn is_restarting() -> bool {
-    IS_RESTARTING.load(Ordering::SeqCst)
+    IS_RESTARTING.load(Ordering::SeqCst) && !is_stop_requested()
+}
+
+/// Returns whether SIGINT or SIGTERM has arrived. Either takes precedence over a restart.
+pub fn is_stop_requested() -> bool {
+    IS_STOP_REQUESTED.load(Ordering::SeqCst)
 }
 
 async fn receive(signal: Option<&mut Signal>) -> Option<()> {

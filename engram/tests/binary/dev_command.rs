@@ -20,8 +20,8 @@ async fn concurrent_commands_get_their_own_small_clusters_and_return_their_exit_
     let shell = Shell::new();
     let script = r#"test -s "$KUBECONFIG" -a -z "$KUBERNETES_SERVICE_HOST"
         find "${KUBECONFIG%/*}" -type f -size +2M ! -name reserve
-        "$0" ctl get /registry/serviceaccounts/default/default --keys-only
-        "$0" ctl put a b --prev-kv; exit 7"#;
+        "$0" ctl -o simple get /registry/serviceaccounts/default/default --keys-only
+        "$0" ctl -o simple put a b --prev-kv; exit 7"#;
     let runs = ["", "--nodes 3"].map(async |flags| {
         run_combined(dev(&shell, flags, script).env("KUBERNETES_SERVICE_HOST", "a")).await
     });

@@ -47,6 +47,9 @@ pub(crate) struct JoinRequest {
     pub(crate) version: String,
     /// The joining server's clock. *Units*: Unix time in seconds.
     pub(crate) now_s: i64,
+    /// Whether the joining server waits for servers that are down.
+    #[serde(default)]
+    pub(crate) waits: bool,
 }
 
 /// The data that a server needs to make its own checks before it joins.
@@ -178,6 +181,7 @@ async fn check(
     site.check(request).or_else(|rejection| reject(rejection.to_string()))?;
     observe(context, request).await?.decide(request).or_else(|rejection| match rejection {
         JoinRejection::Changed => Err(rejection.into()),
+        JoinRejection::Quorum(_) if request.waits => Err(rejection.into()),
         _ => reject(rejection.to_string()),
     })
 }

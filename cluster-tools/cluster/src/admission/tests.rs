@@ -46,6 +46,7 @@ fn view(states: &[Seen]) -> JoinView {
 /// Returns a request with the name and the address of the servers with these numbers.
 fn request(name: u8, address: u8, replace: Option<u8>) -> JoinRequest {
     JoinRequest {
+        waits: false,
         secret: String::new(),
         server: ServerRecord { name: server(name).name, id: "new".into(), ..server(address) },
         replace: replace.map(|it| server(it).name),

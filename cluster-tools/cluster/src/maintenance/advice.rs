@@ -8,6 +8,7 @@ use super::findings::Findings;
 use super::server_status::ServerStatus;
 use super::survey::{Contact, Survey};
 use crate::clock::CLOCK_SKEW_MAX_S;
+use crate::flags::NEW_ADDRESS_ADVICE;
 use crate::folder::LocalServer;
 use crate::roster::{join_names, majority};
 
@@ -52,6 +53,10 @@ fn describe_server(
     let name = &status.name;
     let cause =
         contact.reply.as_ref().err().map_or("another server has its address", String::as_str);
+    let has_lost_address = || {
+        let bound = std::net::UdpSocket::bind((contact.server.address, 0));
+        bound.is_err_and(|it| it.kind() == std::io::ErrorKind::AddrNotAvailable)
+    };
     Some(match (status.role, status.state, url) {
         ("leaving", ..) => {
             format!("The removal of {name} is unfinished: run `engram cluster remove {name}`.")
@@ -60,6 +65,9 @@ fn describe_server(
             "The join of {name} is unfinished: repeat it on that machine, or run `engram cluster remove {name}`."
         ),
         ("joining", ..) => format!("{name} is joining, and votes once it has copied the data."),
+        (_, "down", _) if is_local && has_lost_address() => {
+            format!("{name} is down, and this machine lacks its address; {NEW_ADDRESS_ADVICE}.")
+        }
         (_, "down", _) if is_local => format!(
             "{name} is this machine's server, and is down: {cause}. Start its unit engram-cluster, or \
              run `engram cluster run`."

@@ -133,7 +133,8 @@ async fn check_settings(local: &LocalServer, survey: &Survey, findings: &mut Fin
         }
     }
     let mut differences = describe_differences(&all);
-    let advice = "Run `engram cluster settings apply` on a server whose settings are right.";
+    let advice = "Run `engram cluster settings apply` on a server whose settings are right. Only \
+                  its flag --unset removes a tls-san.";
     differences.extend((!differences.is_empty()).then(|| advice.to_owned()));
     findings.warn("settings", differences);
     if !all.is_empty() {
@@ -156,7 +157,8 @@ async fn check_store(local: &LocalServer, survey: &Survey, is_thorough: bool) ->
         Diagnosis::default()
     });
     let members = store.details["members"].as_array().into_iter().flatten();
-    findings.add_store(store.findings, members.filter_map(|it| it["quota_bytes"].as_i64()).max());
+    let sizes = members.flat_map(|it| [&it["quota_bytes"], &it["used_bytes"]]);
+    findings.add_store(store.findings, sizes.filter_map(Value::as_i64).max());
     (findings, store.details)
 }
 

@@ -55,6 +55,7 @@ impl Findings {
                 _ if it.next.contains("member replace") => {
                     "a damaged server repairs itself: see `engram ctl repair status`".to_owned()
                 }
+                ("disk", _) => "move the server's folder to a faster disk".to_owned(),
                 ("quota", Some(raise)) => raise.clone(),
                 ("alarms", Some(raise)) if it.next.contains("disarm") => {
                     format!("{raise}; then run `engram ctl alarm disarm`")

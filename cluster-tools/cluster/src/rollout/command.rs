@@ -99,7 +99,11 @@ impl ApplySettings {
         // The local server comes last, because no trial can undo an edit of its files.
         servers.sort_by_key(|(it, report)| (report.is_settled, it.id == local.state.server.id));
         let mut plan = Vec::new();
-        for (server, SettingsReport { running, .. }) in &servers {
+        for (server, report @ SettingsReport { running, .. }) in &servers {
+            report.check_quota(&target)?;
+            if !self.recorded && server.id != local.state.server.id {
+                report.check_edits_survive(&server.name, &target)?;
+            }
             let mistake: Option<String> =
                 local.call(server.api_address(), trial::CHECK_CALL, &target).await?;
             if let Some(mistake) = mistake {
@@ -125,6 +129,7 @@ impl ApplySettings {
         }
         for (server, report) in survey(local).await? {
             ensure!(report.running == target, "{} has got other settings meanwhile", server.name);
+            report.describe_warnings(&server.name).iter().for_each(|it| help::print_error(it));
         }
         if !self.confirm.dry_run
             && let Err(error) = record::update(local, &local.store().await?, &target).await

@@ -54,10 +54,15 @@ pub(crate) fn list_settings(state: &ServerState) -> Result<Vec<SettingRow>> {
     Ok(rows)
 }
 
-/// Describes the lines of a server's configuration file that have no effect.
+/// Describes the policy files and the lines of a server's configuration file that have no effect.
 pub(super) fn describe_ignored(ServerState { given, server, .. }: &ServerState) -> Vec<String> {
-    let (Some(path), Ok(file)) = (given.file_path(), given.read_file()) else { return Vec::new() };
+    let Ok(file) = given.read_file() else { return Vec::new() };
     let resolved = given.resolve_with(&file);
+    let files = resolved.received.0.iter().filter_map(|(name, setting)| {
+        setting.read_originals(name).filter(|own| own != setting)?;
+        Some(format!("{} ignores its own file for {name}, and uses the cluster's.", server.name))
+    });
+    let Some(path) = given.file_path() else { return files.collect() };
     let ignored = list_values(&file).filter(|entry| !has(&resolved.local, *entry));
     let notes = ignored.map(|(key, value)| {
         let cause = match given.flags.contains_key(key) {
@@ -67,7 +72,7 @@ pub(super) fn describe_ignored(ServerState { given, server, .. }: &ServerState) 
         let value = mask_value(key, value);
         format!("{} ignores {key}: {value} in {}, because {cause}.", server.name, path.display())
     });
-    notes.collect()
+    notes.chain(files).collect()
 }
 
 fn has(flags: &FlagValues, entry: (&str, &str)) -> bool {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::task::block_in_place;
@@ -34,6 +34,7 @@ pub(crate) struct SettingsReport {
     /// The reason why this run, or the last trial, did not become ready.
     pub(super) failure: Option<String>,
     ignored: Vec<String>,
+    stored_bytes: u64,
 }
 
 impl SettingsReport {
@@ -54,6 +55,7 @@ impl SettingsReport {
             is_edited: pending.as_ref().is_ok_and(|it| *it != settings.running),
             pending: pending.map(|it| it.shared()).map_err(|error| format!("{error:#}")),
             failure: failure.ok().or(settings.failure.get().cloned()),
+            stored_bytes: context.member.get().map_or(0, |it| it.reader().sizes().in_use_bytes),
             ignored: block_in_place(|| describe_ignored(&local.state)),
         }
     }
@@ -65,6 +67,32 @@ impl SettingsReport {
             (report.server_id == server.id).then_some(report).context("it has been replaced")
         };
         fetching.await.with_context(|| format!("cannot read the settings of {}", server.name))
+    }
+
+    /// Rejects a target that would cancel an edit on this server, such as a removed token.
+    pub(super) fn check_edits_survive(&self, name: &str, target: &SharedSettings) -> Result<()> {
+        let changed = target.list_differences(&self.running);
+        for edited in self.pending.iter().flat_map(|it| it.list_differences(&self.running)) {
+            ensure!(
+                changed.contains(&edited),
+                "nothing was changed, because {edited} has been edited on {name}: apply or undo \
+                 that edit first"
+            );
+        }
+        Ok(())
+    }
+
+    /// Rejects a new quota with which the server would be ready, but accept no writes.
+    pub(super) fn check_quota(&self, target: &SharedSettings) -> Result<()> {
+        let [old, new] =
+            [&self.running, target].map(|it| it.describe("store-arg=quota-backend-bytes"));
+        let is_full = new.parse().is_ok_and(|bytes| (1..=self.stored_bytes).contains(&bytes));
+        ensure!(
+            old == new || !is_full,
+            "the quota must exceed the {} bytes in use",
+            self.stored_bytes
+        );
+        Ok(())
     }
 
     /// Describes the local settings that do not apply, or that other servers cannot get.

@@ -242,6 +242,10 @@ pub fn run(
             Err(cause) => reject(&cause),
         };
     }
+    crate::LOCAL_FLAG.get_or_init(|| match &folder {
+        Some(path) => format!("--local='{}' ", path.to_string_lossy().replace('\'', r"'\''")),
+        None => "--local ".to_owned(),
+    });
     let has_endpoints = matches.value_source("endpoints") == Some(ValueSource::CommandLine);
     match (local.find_store)(folder.as_deref()) {
         Ok(mut store) => {

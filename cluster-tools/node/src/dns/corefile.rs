@@ -34,6 +34,7 @@ impl CorefileSite {
         let mut text = String::new();
         let mut depth = 0_usize;
         let mut is_removed = false;
+        let mut serves_pods = false;
         for (number, line) in (1..).zip(corefile.trim_start_matches('\u{feff}').lines()) {
             let words =
                 Vec::from_iter(line.split_whitespace().take_while(|it| !it.starts_with('#')));
@@ -46,6 +47,7 @@ impl CorefileSite {
                 "line {number} of the Corefile: plugins belong in server blocks, with each {{ at \
                  the end of a line, and each }} on a line of its own"
             );
+            serves_pods |= depth == 0 && words.iter().any(|it| is_zone_on_port_53(it));
             if depth == 1 {
                 let needs_upstream = words[0] == "forward" && words.contains(&"/etc/resolv.conf");
                 is_removed =
@@ -65,8 +67,14 @@ impl CorefileSite {
             depth = depth + usize::from(last == "{") - usize::from(last == "}");
         }
         ensure!(text.contains("\nbind ") && depth == 0, "the Corefile is incomplete");
+        ensure!(serves_pods, "the Corefile has no server block on port 53, which pods use");
         Ok(text)
     }
+}
+
+fn is_zone_on_port_53(word: &str) -> bool {
+    let zone = word.trim_start_matches("dns://").trim_end_matches(',').trim_end_matches(":53");
+    zone != "{" && !zone.contains([':', '('])
 }
 
 #[cfg(test)]
@@ -87,6 +95,14 @@ mod tests {
             adapt(corefile).unwrap(),
             "(s) { cache } .:53 { bind A kubernetes c { K } } a, b { bind A import s }"
         );
+    }
+
+    #[test]
+    fn corefile_that_pods_cannot_reach_is_rejected() {
+        for (zones, is_valid) in [(".:5353", false), ("tls://.", false), (".:54 dns://.:53", true)]
+        {
+            assert_eq!(adapt(&format!("{zones} {{\n}}")).is_ok(), is_valid, "{zones}");
+        }
     }
 
     #[test]

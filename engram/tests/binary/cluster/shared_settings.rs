@@ -77,6 +77,7 @@ async fn change_is_validated_first_and_outlasts_restarts_and_older_flags() {
         ("store-arg=quota-backend-byte=1", "would not start"),
         ("store-arg=client-crl-file=/missing", "cannot share /missing"),
         ("store-arg=leader-priority=1", "one machine"),
+        ("store-arg=quota-backend-bytes=8", "bytes in use"),
         ("tls-sann=a", "did you mean"),
     ] {
         servers[1].fails(&format!("{APPLY} --set {change}"), message).await;
@@ -193,4 +194,37 @@ async fn replacement_gets_the_settings_that_were_changed_while_its_predecessor_w
         server.start(&format!("init --{QUOTA}=111000000 --tls-san={name}")).await;
     }
     assert_quota(&join("s3", &first, "--replace=s3 --yes").await, "111000000").await;
+}
+
+#[tokio::test]
+async fn change_does_not_cancel_an_edit_on_another_server() {
+    let [first] = start_cluster("--store-only").await;
+    let path = first.write("second.yaml", "");
+    let second = join("s2", &first, &format!("--config={path}")).await;
+    first.write("second.yaml", "store-arg: [max-txn-ops=700]");
+    first.fails(&format!("{APPLY} --set {QUOTA}=222000000"), "has been edited on s2").await;
+    second.ok(APPLY).await;
+    assert_shows(&first, "max-txn-ops=700").await;
+}
+
+#[tokio::test]
+async fn stop_takes_precedence_over_a_restart_with_new_settings() {
+    let [mut server] = start_cluster("--apiserver-arg=shutdown-delay-duration=10s").await;
+    let _change = server.command(&format!("{APPLY} --set {QUOTA}=222000000")).spawn();
+    let trial = server.folder().join("pki/trial.json");
+    wait_until("the restart begins", async || trial.exists()).await;
+    server.stop().await;
+    assert!(!trial.exists() && count_restarts(&server) == 0);
+}
+
+#[tokio::test]
+async fn join_with_wait_outlasts_the_restart_of_a_server() {
+    let [first, _second, mut third] = start_cluster("--store-only").await;
+    let invitation = first.invite().await;
+    third.stop().await;
+    let mut fourth = TestServer::new("s4");
+    fourth.spawn(&format!("{invitation} {} --wait=5m", fourth.flags()));
+    wait_until("the reason", async || fourth.read("stderr").contains("endanger")).await;
+    third.start("run").await;
+    fourth.wait_until_ready().await;
 }

@@ -69,6 +69,7 @@ async fn diagnose(global: &Global, with_hashes: bool, certificate_days: u32) -> 
         json!({
             "name": sample.name(), "etcd_version": status.version,
             "quota_bytes": status.db_size_quota, "metrics": sample.metrics,
+            "used_bytes": sample.quota_used(),
         })
     });
     Diagnosis {

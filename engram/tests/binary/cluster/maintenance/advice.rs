@@ -66,6 +66,8 @@ async fn advice_for_disabled_authentication_and_a_full_store_works_as_printed() 
         server.ctl_as("store-admin.pem", &put).await;
     }
     wait_for_status(&server, 3, 0).await;
+    let (_, text) = run_combined(&mut shell(&server, "engram ctl --local=cluster put a b")).await;
+    assert!(text.contains("engram ctl --local='cluster' alarm disarm"), "{text}");
     follow(&server, "apply").await;
     follow(&server, "disarm").await;
     wait_for_status(&server, 0, 1).await;
