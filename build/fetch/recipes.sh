@@ -201,6 +201,8 @@ get_clients_java() { from_maven "$cache/clients/java" store/clients/java store/c
 
 get_fabric8() { from_maven "$cache/fabric8" kubernetes/ecosystem/fabric8 kubernetes/ecosystem/fabric8/ListNamespaces.java; }
 
+get_kubernetes_python() { from_pip "$cache/kubernetes-python" kubernetes/ecosystem/python.txt; }
+
 get_clients_node() { from_npm "$cache/clients/node" store/clients/node; }
 
 get_clients_python() {

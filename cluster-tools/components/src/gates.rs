@@ -62,7 +62,7 @@ mod tests {
     fn only_a_value_that_engram_does_not_implement_gets_a_warning() {
         for (name, wanted, reason) in [
             ("WatchList", true, ""),
-            ("KMSv1", false, ""),
+            ("ClientsAllowCBOR", false, ""),
             ("WatchList", false, "stays on"),
             ("KMSv1", true, "stays off"),
             ("ContextualLogging", true, "stays off"),

@@ -60,7 +60,8 @@ impl ShutdownSignals {
             quit: None,
             first: None,
         };
-        for number in [Number::INT, Number::TERM] {
+        let hang_up = signals.hang_up.as_ref().map(|_| Number::HUP);
+        for number in [Number::INT, Number::TERM].into_iter().chain(hang_up) {
             signal_hook::flag::register(number.as_raw(), Arc::clone(&IS_STOP_REQUESTED))?;
         }
         Ok(signals)
@@ -128,7 +129,7 @@ pub fn is_restarting() -> bool {
     IS_RESTARTING.load(Ordering::SeqCst) && !is_stop_requested()
 }
 
-/// Returns whether SIGINT or SIGTERM has arrived. Either takes precedence over a restart.
+/// Returns whether a shutdown signal has arrived, which takes precedence over a restart.
 pub fn is_stop_requested() -> bool {
     IS_STOP_REQUESTED.load(Ordering::SeqCst)
 }

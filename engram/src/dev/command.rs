@@ -44,7 +44,7 @@ pub(super) fn follow_parent() -> Result<bool> {
 }
 
 async fn supervise(mut options: Options, flags: &[OsString]) -> Result<u8> {
-    let mut signals = ShutdownSignals::new().context("cannot listen for signals")?;
+    let mut signals = ShutdownSignals::with_restart().context("cannot listen for signals")?;
     let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
     let folder = tempfile::Builder::new().prefix("engram-dev-").permissions(private).tempdir()?;
     options.data_dir = folder.path().to_owned();
@@ -72,6 +72,9 @@ async fn supervise(mut options: Options, flags: &[OsString]) -> Result<u8> {
         run_command(&options, &mut signals).await
     };
     let code = code.await;
+    if let (Ok(_), Ok(Some(status))) = (&code, cluster.try_wait()) {
+        help::print_error(&format!("the cluster exited before the command ({status})"));
+    }
     send_signal(&cluster, Signal::TERM);
     if tokio::time::timeout(SHUTDOWN_TIMEOUT, cluster.wait()).await.is_err() {
         cluster.kill().await?;

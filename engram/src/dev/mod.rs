@@ -93,6 +93,9 @@ fn run_single_member(options: &Options) -> Result<()> {
     let sidecar = DevSidecar { options: options.clone(), kubernetes: None };
     let process = wiring::MemberProcess { sidecar: Some(Box::new(sidecar)), ..Default::default() };
     let result = process.run(node.config()?);
+    if options.is_temporary {
+        return result;
+    }
     result.map_err(|error| anyhow!("{error:#}; the log is {}", node.log.display()))
 }
 

@@ -56,3 +56,23 @@ async fn failures_to_start_have_their_own_exit_codes() {
         assert!(found == code && is_empty(&shell), "{line}: {found}: {text}");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs kubernetes-python"]
+async fn python_client_finds_the_temporary_cluster() {
+    let shell = Shell::new();
+    let script = "from kubernetes import client, config; config.load_config(); \
+                  print(client.CoreV1Api().read_namespace('default').status.phase)";
+    let python = rig::cache().expect("the cache").join("kubernetes-python/bin/python");
+    let found = run_combined(shell.command("dev --").arg(python).args(["-c", script])).await;
+    assert_eq!(found, (0, "Active\n".to_owned()));
+}
+
+#[tokio::test]
+#[ignore = "needs fabric8"]
+async fn fabric8_finds_the_temporary_cluster() {
+    let mut java = Shell::new().command("dev -- java -cp classes:jars/* ListNamespaces");
+    java.current_dir(rig::cache().expect("the cache").join("fabric8"));
+    let (code, text) = run_combined(java.env("PATH", std::env::var("PATH").expect("set"))).await;
+    assert!(code == 0 && text.lines().any(|name| name == "default"), "{text}");
+}

@@ -10,6 +10,7 @@
 # shellcheck source=jepsen-like-tests/machines/packages/systemd.sh
 . "$here/systemd.sh"
 prepare "packages, upgrade"
+busybox_image >/dev/null
 enter_sandbox deb node
 # The CoreDNS of 0.3.0 ends with its node.
 gap_seconds_max=10

@@ -194,6 +194,8 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("kubectl transcripts", 4, "kubectl").in_release(),
     kubernetes("ecosystem", 5, "ecosystem").needs("etcd, ecosystem"),
     script("envtest", 4, "jepsen-like-tests/kubernetes/ecosystem/envtest/run.sh").needs("kubectl"),
+    script("envtest of other projects", 25, "jepsen-like-tests/kubernetes/envtest/run.sh")
+        .needs("kubectl"),
     kubernetes("take-over", 5, "take-over").needs("etcd, ecosystem"),
     kubernetes("swap cells", 5, "swap"),
     kubernetes("controller scenarios", 30, "controllers --random 130")

@@ -101,7 +101,8 @@ impl ApplySettings {
         let mut plan = Vec::new();
         for (server, report @ SettingsReport { running, .. }) in &servers {
             report.check_quota(&target)?;
-            if !self.recorded && server.id != local.state.server.id {
+            // Otherwise, the target has the edits of this server already.
+            if self.recorded || server.id != local.state.server.id {
                 report.check_edits_survive(&server.name, &target)?;
             }
             let mistake: Option<String> =
@@ -118,7 +119,7 @@ impl ApplySettings {
             return Ok(());
         }
         for (server, report) in &servers {
-            restart(local, server, report.run_id, &target).await.map_err(|error| {
+            restart(local, server, report, &target).await.map_err(|error| {
                 anyhow::anyhow!(
                     "the change stopped at {}: {error:#}. Fix the cause and repeat the command, or \
                      undo the change with `engram cluster settings apply --recorded`",
@@ -207,10 +208,12 @@ async fn survey(local: &LocalServer) -> Result<Vec<(ServerRecord, SettingsReport
 async fn restart(
     local: &LocalServer,
     server: &ServerRecord,
-    run_id: u64,
+    planned: &SettingsReport,
     target: &SharedSettings,
 ) -> Result<()> {
-    let request = TrialRequest { run_id, settings: target.clone() };
+    let run_id = planned.run_id;
+    let pending = planned.pending.clone().map_err(anyhow::Error::msg)?;
+    let request = TrialRequest { run_id, pending, settings: target.clone() };
     // The server may restart before it has responded, so only its own error ends the change.
     if let Err(error) = local.call::<()>(server.api_address(), trial::TRY_CALL, &request).await
         && error.is::<CallError>()

@@ -71,10 +71,11 @@ impl SettingsReport {
 
     /// Rejects a target that would cancel an edit on this server, such as a removed token.
     pub(super) fn check_edits_survive(&self, name: &str, target: &SharedSettings) -> Result<()> {
-        let changed = target.list_differences(&self.running);
-        for edited in self.pending.iter().flat_map(|it| it.list_differences(&self.running)) {
+        let Ok(pending) = &self.pending else { return Ok(()) };
+        for edited in pending.list_differences(&self.running) {
+            let is_removed = self.running.0.contains_key(edited) && !target.0.contains_key(edited);
             ensure!(
-                changed.contains(&edited),
+                is_removed || target.0.get(edited) == pending.0.get(edited),
                 "nothing was changed, because {edited} has been edited on {name}: apply or undo \
                  that edit first"
             );

@@ -31,6 +31,8 @@ const TRIAL_FILE: &str = "trial.json";
 pub(crate) struct TrialRequest {
     /// The run for which the change was planned. A repeated or late request has no effect.
     pub(super) run_id: u64,
+    /// The settings of the next start that the plan has seen. A later edit must not be cancelled.
+    pub(super) pending: SharedSettings,
     pub(super) settings: SharedSettings,
 }
 
@@ -78,6 +80,9 @@ pub(crate) async fn begin(context: &ServerContext, request: TrialRequest) -> Res
     ensure!(!context.shutdown.is_cancelled(), "it is stopping");
     let mut given = local.state.given.clone();
     given.enforce(request.settings)?;
+    // Order: an edit after `enforce` takes effect, and this check finds any edit before it.
+    let pending = local.state.given.resolve()?.shared();
+    ensure!(pending == request.pending, "its files have been edited since the plan was made");
     // The file is usually missing.
     drop(std::fs::remove_file(path_of(&local.folder, FAILURE_FILE)));
     durable::replace(

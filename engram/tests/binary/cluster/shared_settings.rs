@@ -202,9 +202,25 @@ async fn change_does_not_cancel_an_edit_on_another_server() {
     let path = first.write("second.yaml", "");
     let second = join("s2", &first, &format!("--config={path}")).await;
     first.write("second.yaml", "store-arg: [max-txn-ops=700]");
-    first.fails(&format!("{APPLY} --set {QUOTA}=222000000"), "has been edited on s2").await;
+    for change in [&format!("{QUOTA}=222000000"), "store-arg=max-txn-ops=800"] {
+        for flags in ["--set", "--recorded --set"] {
+            first.fails(&format!("{APPLY} {flags} {change}"), "has been edited on s2").await;
+        }
+    }
     second.ok(APPLY).await;
     assert_shows(&first, "max-txn-ops=700").await;
+}
+
+#[tokio::test]
+async fn change_does_not_cancel_an_edit_that_is_made_after_its_plan() {
+    let files = TestServer::new("files");
+    let path = files.write("first.yaml", "apiserver-arg: [shutdown-delay-duration=10s]");
+    let [first, second] = start_cluster(&format!("--config={path}")).await;
+    let change = format!("{APPLY} --set {QUOTA}=222000000");
+    tokio::join!(first.fails(&change, "edited since the plan"), async {
+        wait_until("a restart", async || second.folder().join("pki/trial.json").exists()).await;
+        files.write("first.yaml", "store-arg: [max-txn-ops=700]");
+    });
 }
 
 #[tokio::test]

@@ -51,7 +51,6 @@ check_runtime() {
   local ctr=(on w ctr --address /run/engram/containerd.sock --namespace k8s.io images)
   holds_now "a loaded image is pinned" prints 'busybox.*pinned=pinned' "${ctr[@]}" list
   "${ctr[@]}" label localhost/busybox:1 io.cri-containerd.pinned= >/dev/null
-  on w mount --mkdir -t tmpfs tmpfs /etc/engram
   echo 'plugins."io.containerd.grpc.v1.cri".containerd.runtimes.other.runtime_type = "io.containerd.runc.v2"' >other.toml
   on w install -D -t /etc/engram/containerd.d other.toml
   stop_engram w QUIT
@@ -98,6 +97,7 @@ add_machine w
 # As in Vagrant, the default route has an address that no other machine reaches.
 on w sh -ec 'ip link add nat up type bridge; ip address add 10.0.2.15/24 dev nat; ip route replace default via 10.0.2.2
   ip route add 192.0.2.1 via 10.0.2.2'
+on w mount --mkdir -t tmpfs tmpfs /etc/engram
 remember_machine w
 engram cluster prepare keys >/dev/null
 join=(node --join "$(url_of s)" --token "$(cat keys/node-token)" --wait 5m)
@@ -114,7 +114,7 @@ load_image "$(busybox_image)" w
 kubectl create service clusterip web --tcp=80 >/dev/null
 web web-a
 soon prints '^web-a$' answers web-a web
-pod client 'trap exit TERM; while sleep .1; do timeout 5 wget -qO- web.default.svc.cluster.local. || echo lost; done >/out/calls.log' \
+pod client 'trap exit TERM; while sleep .1; do timeout 5 wget -qO- web.default.svc.cluster.local. || echo lost; done >/out/calls.log 2>&1' \
   "$volume" "$mount"
 soon count_calls
 [ $# != 0 ] || set -- corefile restarts runtime kubelet shutdown restore

@@ -34,7 +34,7 @@ use keys::{KeyLayout, ObjectKey};
 
 /// The API group of the requests and rights that concern the past.
 pub(crate) const GROUP: &str = "past.engram.dev";
-/// It is shorter than the timeout of a request.
+/// It is shorter than the default timeout of a request.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// The archive from which an API server reads the past.

@@ -1,0 +1,10 @@
+// The projects whose envtest suites run.sh runs. To update them, run `go get -t` with the packages that it lists.
+module engram.example/envtest
+
+go 1.26.0
+
+require (
+	go.universe.tf/metallb v0.16.2
+	sigs.k8s.io/controller-runtime v0.25.3
+	sigs.k8s.io/lws v0.10.0
+)
