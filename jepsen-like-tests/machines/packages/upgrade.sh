@@ -70,7 +70,7 @@ check_next_upgrade() {
 }
 
 # find_advice PATTERN: prints the command that `status` advises on s1.
-find_advice() { { engram_on s1 cluster status || true; } | grep -oP '`[^`]+`' | tr -d '`' | grep -m 1 -e "$1"; }
+find_advice() { { engram_on s1 cluster status || true; } | grep -oP '\x60.+?\x60' | tr -d '`' | grep -m 1 -e "$1"; }
 
 # follow MACHINE COMMAND: runs it in a terminal, and confirms its plan.
 follow() { echo y | on "$1" env PATH=/usr/bin:/usr/sbin script -qec "$2" /dev/null; }

@@ -224,6 +224,7 @@ mod tests {
         let storage = Arc::new(MemoryStorage::new());
         let registry = Registry::new(KINDS, storage, RegistryOptions::default()).expect("valid");
         let dependencies = PluginDependencies {
+            tolerations: DefaultTolerationSeconds::default(),
             configuration: &AdmissionConfiguration::default(),
             images: None,
             caller: Arc::new(WebhookCaller::new(

@@ -120,7 +120,9 @@ fn assert_reports(cases: &[(FaultSetup, &str, &str)]) {
     for (fault, expected, text) in cases {
         let mut found = findings(*fault);
         found.retain(|it| it.verdict > DoctorVerdict::Healthy);
-        let lines: String = found.iter().map(Finding::line).collect();
+        let line =
+            |it: &Finding| format!("{}\t{}\n", it.evidence, it.next.as_deref().unwrap_or(""));
+        let lines: String = found.iter().map(line).collect();
         let checks = found.iter().map(|it| format!("{} {}", it.verdict.as_str(), it.check));
         assert_eq!(checks.collect::<Vec<_>>().join(", "), *expected, "{text}:\n{lines}");
         assert!(lines.contains(text), "{text}:\n{lines}");
