@@ -5,6 +5,7 @@ go 1.26.0
 
 require (
 	go.universe.tf/metallb v0.16.2
+	k8s.io/component-helpers v0.37.1
 	sigs.k8s.io/controller-runtime v0.25.3
 	sigs.k8s.io/lws v0.10.0
 )
