@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use rustix::process::Signal;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, pidfd_getfd, pidfd_open};
+use socket2::{Socket, Type};
 use tokio::process::Child;
 
 use crate::files::entries;
@@ -18,6 +19,8 @@ pub(super) const FOLDER: &str = "/run/engram/dns";
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The time that a CoreDNS gets to read the queries in its sockets.
+const DRAIN_DELAY: Duration = Duration::from_secs(1);
 const LOG_BYTES_MAX: u64 = 10 << 20;
 
 /// Returns whether the CoreDNS of this folder runs and listens.
@@ -69,6 +72,11 @@ pub(crate) async fn stop(is_selected: impl Fn(&Path) -> bool) {
         let processes = entries(Path::new("/proc"));
         let pids = processes.iter().filter_map(|it| it.file_name()?.to_str()?.parse().ok());
         for pid in Vec::from_iter(pids.filter(|pid| has_corefile_in(*pid, &folder))) {
+            // Order: a process that gets no queries must not count as serving after a crash.
+            if fs::remove_file(folder.join("pid")).is_ok() && is_any_serving() {
+                divert_queries(pid);
+                tokio::time::sleep(DRAIN_DELAY).await;
+            }
             send_signal(pid, Signal::TERM);
             let began = Instant::now();
             while has_corefile_in(pid, &folder) {
@@ -81,6 +89,22 @@ pub(crate) async fn stop(is_selected: impl Fn(&Path) -> bool) {
         }
         // The next call repeats a removal that fails.
         drop(fs::remove_dir_all(&folder));
+    }
+}
+
+/// Makes the kernel give new queries only to the other processes, because closing a socket drops
+/// its queue. The kernel skips a connected UDP socket, which can still read and respond.
+/// This needs Linux 5.6. If it fails, a client may have to repeat a query.
+fn divert_queries(pid: u32) {
+    let divert = |entry: &Path| {
+        let process = pidfd_open(Pid::from_raw(pid.try_into().ok()?)?, PidfdFlags::empty()).ok()?;
+        let number = entry.file_name()?.to_str()?.parse().ok()?;
+        let socket = Socket::from(pidfd_getfd(process, number, PidfdGetfdFlags::empty()).ok()?);
+        let is_listener = socket.r#type().ok()? == Type::DGRAM && socket.reuse_port().ok()?;
+        socket.connect(&socket.local_addr().ok().filter(|_| is_listener)?).ok()
+    };
+    for entry in entries(Path::new(&format!("/proc/{pid}/fd"))) {
+        divert(&entry);
     }
 }
 

@@ -17,8 +17,22 @@ loses_no_call() {
   holds_now "no call by name is lost $1" fails grep lost out/calls.log
 }
 
+# Keeps one query in flight for as long as the file `flooding` exists, and repeats none.
+flood() {
+  while [ -e flooding ]; do
+    exec 3<>/dev/udp/169.254.20.10/53
+    printf 'id\1\0\0\1\0\0\0\0\0\0\3web\7default\3svc\7cluster\5local\0\0\1\0\1' >&3
+    read -rt 5 -n 1 <&3 || echo "lost a query"
+  done
+}
+
 check_corefile() {
-  local corefile
+  local corefile floods=()
+  touch flooding
+  for _ in 1 2 3; do
+    on w bash -ec "$(declare -f flood); flood" >>out/calls.log &
+    floods+=($!)
+  done
   holds "the Service kube-dns responds" resolves web.default.svc.cluster.local 10.96 10.96.0.10
   corefile=$(kubectl -n kube-system get configmap coredns -o 'jsonpath={.data.Corefile}')
   set_corefile "$corefile"$'\nexample {\nhealth\nhosts {\n198.51.100.7 db.example\n}\n}'
@@ -29,6 +43,9 @@ check_corefile() {
   holds_now "the last working Corefile stays" resolves db.example 198.51.100.7
   set_corefile "$corefile"
   soon fails resolves db.example 198.51.100.7
+  soon prints '^1$' on w pgrep --count --runstates R,S,D --exact coredns
+  rm flooding
+  wait "${floods[@]}"
   loses_no_call "while the Corefile changes"
 }
 
@@ -114,7 +131,7 @@ load_image "$(busybox_image)" w
 kubectl create service clusterip web --tcp=80 >/dev/null
 web web-a
 soon prints '^web-a$' answers web-a web
-pod client 'trap exit TERM; while sleep .1; do timeout 5 wget -qO- web.default.svc.cluster.local. || echo lost; done >/out/calls.log 2>&1' \
+pod client 'trap exit TERM; while sleep .1; do timeout 5 wget -qO- web.default.svc.cluster.local. || echo lost; done >>/out/calls.log 2>&1' \
   "$volume" "$mount"
 soon count_calls
 [ $# != 0 ] || set -- corefile restarts runtime kubelet shutdown restore
