@@ -170,9 +170,13 @@ impl Joiner {
             ServerState::new(ServerPhase::Joining, self.server.clone(), offer.cluster, given);
         state.given.receive(&offer.settings)?;
         state.join_peer_urls = offer.voters.iter().map(ServerRecord::peer_url).collect();
-        let local = launch.create(state, &offer.keyring)?;
+        let mut local = launch.create(state, &offer.keyring)?;
         let grant: JoinGrant = self.call(ADD_CALL).await?;
         grant.keyring.save(&local.folder.0)?;
+        if let Some(settings) = grant.settings.as_ref().filter(|it| **it != offer.settings) {
+            local.state.given.receive(settings)?;
+            local.save()?;
+        }
         save_identity(&local.folder, &grant).context("cannot create the store's folder")?;
         Ok(local)
     }

@@ -72,6 +72,8 @@ pub(crate) struct JoinGrant {
     pub(crate) cluster_id: u64,
     pub(crate) member_id: u64,
     pub(crate) keyring: Keyring,
+    /// They replace those of the offer. A server of 0.3.0 sends none.
+    pub(crate) settings: Option<SharedSettings>,
 }
 
 /// Runs the checks, and changes nothing.
@@ -123,7 +125,9 @@ pub(crate) async fn add(
     // Order: the keyring is read after the record is written, so a rotation misses no server.
     let keyring = Keyring::load(&context.local.folder.0)?;
     let cluster_id = context.member.get().context("the member has not started")?.ids().cluster_id;
-    Ok(JoinGrant { cluster_id, member_id, keyring })
+    // Order: a change of settings that ends after this read sees the new member.
+    let settings = Some(record::select_for_joiner(context).await?);
+    Ok(JoinGrant { cluster_id, member_id, keyring, settings })
 }
 
 async fn add_learner(store: &StoreClient, server: &ServerRecord, is_recorded: bool) -> Result<u64> {

@@ -128,6 +128,12 @@ impl ApplySettings {
             })?;
             help::print_stdout(&format!("{} is ready with the new settings.\n", server.name));
         }
+        // Order: a learner that gets its vote after this check is in the survey.
+        ensure!(
+            local.store().await?.members().await?.iter().all(|it| !it.is_learner),
+            "a joining server may have other settings: repeat the command once it has joined, or \
+             is removed"
+        );
         for (server, report) in survey(local).await? {
             ensure!(report.running == target, "{} has got other settings meanwhile", server.name);
             report.describe_warnings(&server.name).iter().for_each(|it| help::print_error(it));
@@ -233,7 +239,11 @@ async fn restart(
         match report {
             _ if report.run_id == run_id => {}
             SettingsReport { failure: Some(cause), .. } => bail!(cause),
-            _ if report.running != *target => bail!("it has started with other settings"),
+            _ if report.running != *target => bail!(
+                "it has started with another {}; if that is an edit of its files, run `engram \
+                 cluster settings apply` there, because --recorded would cancel the edit",
+                Vec::from_iter(report.running.list_differences(target)).join(", ")
+            ),
             _ if report.is_settled => return Ok(()),
             _ => {}
         }

@@ -60,7 +60,11 @@ pub(super) fn describe_ignored(ServerState { given, server, .. }: &ServerState) 
     let resolved = given.resolve_with(&file);
     let files = resolved.received.0.iter().filter_map(|(name, setting)| {
         setting.read_originals(name).filter(|own| own != setting)?;
-        Some(format!("{} ignores its own file for {name}, and uses the cluster's.", server.name))
+        Some(format!(
+            "{} ignores its own file for {name}, and uses the cluster's. To change that, \
+             apply the setting there with --set or --unset.",
+            server.name
+        ))
     });
     let Some(path) = given.file_path() else { return files.collect() };
     let ignored = list_values(&file).filter(|entry| !has(&resolved.local, *entry));

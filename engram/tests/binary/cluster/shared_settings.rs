@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use rustix::process::Signal;
+
 use super::rig::{TestServer, start_cluster};
 use crate::support::*;
 
@@ -243,4 +245,27 @@ async fn join_with_wait_outlasts_the_restart_of_a_server() {
     wait_until("the reason", async || fourth.read("stderr").contains("endanger")).await;
     third.start("run").await;
     fourth.wait_until_ready().await;
+}
+
+#[tokio::test]
+async fn successful_change_also_reaches_a_server_whose_join_began_earlier() {
+    let [first, mut second] = start_cluster("--store-only").await;
+    let invitation = first.invite().await;
+    // After a restart, the store adds no member for five seconds.
+    second.stop().await;
+    second.start("run").await;
+    let mut third = TestServer::new("s3");
+    third.spawn(&format!("{invitation} {} --wait=5m", third.flags()));
+    wait_until("the offer", async || third.folder().join("server.json").exists()).await;
+    let process = third.process.as_ref().expect("it runs");
+    process.signal(Signal::STOP);
+    let change = format!("{APPLY} --set {QUOTA}=222000000");
+    let (code, _) = first.run(&change).await;
+    process.signal(Signal::CONT);
+    third.wait_until_ready().await;
+    // On a slow machine, the server may have become a member before it was paused.
+    if code != 0 {
+        first.ok(&change).await;
+    }
+    assert_quota(&third, "222000000").await;
 }
