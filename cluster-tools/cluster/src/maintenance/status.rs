@@ -83,10 +83,11 @@ fn render_table(servers: &[ServerStatus]) -> String {
 /// on one line if it fits, and otherwise continues after a backslash, so that a shell accepts it.
 fn wrap(label: &str, text: &str) -> String {
     const CONTINUATION: &str = " \\";
-    let width = COLUMNS - label.len() - CONTINUATION.len();
+    let width = COLUMNS - label.len();
     let mut lines = Vec::<String>::new();
     for phrase in split_outside(text, '`') {
         let words = if phrase.len() > width { split_outside(phrase, '\'') } else { vec![phrase] };
+        let width = if words.len() > 1 { width - CONTINUATION.len() } else { width };
         for (at, word) in words.into_iter().enumerate() {
             match lines.last_mut() {
                 Some(line) if line.len() + word.len() < width => line.extend([" ", word]),

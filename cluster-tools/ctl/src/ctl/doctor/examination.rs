@@ -49,8 +49,9 @@ pub(super) struct MemberTests {
 }
 
 impl Examination {
-    /// Samples and tests all members of the cluster. A hash reads all of a member's data.
-    pub(super) async fn collect(global: &Global, with_hashes: bool) -> Self {
+    /// Samples and tests all members of the cluster. A hash reads all of a member's data. Without a
+    /// certificate for the peer ports, each handshake there adds a warning to the member's log.
+    pub(super) async fn collect(global: &Global, with_hashes: bool, with_handshakes: bool) -> Self {
         let (targets, list_error) = observe::targets(global).await;
         let first =
             join_all(targets.iter().map(|target| sample_member(global, target, &targets))).await;
@@ -62,7 +63,8 @@ impl Examination {
         let revisions = statuses().filter_map(|status| Some(status.header?.revision));
         let revision = revisions.min().filter(|_| with_hashes && statuses().count() > 1);
         let tests = join_all(first.iter().map(|sample| test_member(global, sample, revision)));
-        let (tests, mut certificates) = futures::join!(tests, certificates::fetch(global, &first));
+        let handshakes = certificates::fetch(global, if with_handshakes { &first } else { &[] });
+        let (tests, mut certificates) = futures::join!(tests, handshakes);
         let earlier = (index, began.elapsed());
         let samples = join_all(first.into_iter().map(async |sample| match sample.status {
             Ok(_) => observe::sample(global, &sample.target).await,

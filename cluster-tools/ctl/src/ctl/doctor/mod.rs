@@ -53,18 +53,18 @@ pub(crate) async fn run(global: &Global, doctor: Doctor) -> Result<(), ToolError
     let mut with_short_timeout = global.clone();
     with_short_timeout.command_timeout = global.command_timeout.min(REQUEST_TIMEOUT);
     with_short_timeout.dialing.request_timeout = Some(with_short_timeout.command_timeout);
-    doctor
-        .report(&global.output, diagnose(&with_short_timeout, true, doctor.certificate_days).await)
+    let examination = Examination::collect(&with_short_timeout, true, true).await;
+    doctor.report(&global.output, diagnose(&examination, doctor.certificate_days))
 }
 
 /// Runs the checks of `doctor` on the store of an `engram cluster`.
 pub async fn examine_store(store: StoreAccess, with_hashes: bool) -> Result<Diagnosis, ToolError> {
-    Ok(diagnose(&Global::for_store(store, REQUEST_TIMEOUT)?, with_hashes, CERTIFICATE_DAYS).await)
+    let global = Global::for_store(store, REQUEST_TIMEOUT)?;
+    Ok(diagnose(&Examination::collect(&global, with_hashes, false).await, CERTIFICATE_DAYS))
 }
 
-async fn diagnose(global: &Global, with_hashes: bool, certificate_days: u32) -> Diagnosis {
-    let examination = Examination::collect(global, with_hashes).await;
-    let findings = run_checks(&examination, jiff::Timestamp::now().as_second(), certificate_days);
+fn diagnose(examination: &Examination, certificate_days: u32) -> Diagnosis {
+    let findings = run_checks(examination, jiff::Timestamp::now().as_second(), certificate_days);
     let members = examination.responding().map(|(sample, status, _)| {
         json!({
             "name": sample.name(), "etcd_version": status.version,

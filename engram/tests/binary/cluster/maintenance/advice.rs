@@ -61,6 +61,7 @@ async fn advice_for_disabled_authentication_and_a_full_store_works_as_printed() 
     assert_status_shows(&server, &["degraded", "engram ctl --local auth enable"]).await;
     follow(&server, "auth").await;
     wait_for_status(&server, 0, 1).await;
+    assert!(!server.read("stderr").contains("rejected connection on peer"));
     let put = format!("put key {}", "x".repeat(100_000));
     for _ in 0..20 {
         server.ctl_as("store-admin.pem", &put).await;
