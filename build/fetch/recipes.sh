@@ -414,7 +414,7 @@ get_coverage_controllers() {
   local home=$cache/coverage-controllers module=k8s.io/kubernetes version program
   local -A packages=(
     [kube-controller-manager]="$module/pkg/controller/...,k8s.io/endpointslice/..."
-    [kube-scheduler]="$module/pkg/scheduler/framework/plugins/...,$module/pkg/scheduler/framework/preemption"
+    [kube-scheduler]="$module/pkg/scheduler/...,k8s.io/dynamic-resource-allocation/structured/..."
   )
   version=$(go -C rig/peers/kubernetes list -m -f '{{.Version}}' "$module")
   for program in "${!packages[@]}"; do

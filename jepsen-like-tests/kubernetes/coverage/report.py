@@ -13,9 +13,10 @@ from pathlib import Path
 FOLDER = Path(__file__).resolve().parent
 BLOCK = re.compile(r"(.+):(\d+)\.\d+,(\d+)\.\d+ (\d+) (\d+)")
 FUNCTION = re.compile(r"func (?:\([^)]*\) )?(\w+)")
-# The rows of both tables that apply to the controllers' profile name one of these folders.
-CONTROLLERS = re.compile(r"pkg/\(?(controller|scheduler)\b")
+GENERATED = re.compile(r"generated(?!\.validations\.go)")
 COMPONENT = re.compile(r"k8s\.io/(?:kubernetes/pkg/(?:controller/(?:volume/)?|scheduler/framework/(?:plugins/)?))?(\w+)")
+
+Row = tuple[str, ...]
 
 
 @dataclass(frozen=True)
@@ -29,10 +30,10 @@ class Block:
     is_reached: bool
 
 
-def read_table(name: str) -> list[list[str]]:
+def read_table(name: str) -> list[Row]:
     """Returns the cells of each row of a table in this folder."""
     lines = (FOLDER / name).read_text().splitlines()
-    return [[cell.strip() for cell in line.split(" | ")] for line in lines if line and line[0] != "#"]
+    return [tuple(cell.strip() for cell in line.split(" | ")) for line in lines if line and line[0] != "#"]
 
 
 @functools.cache
@@ -64,17 +65,18 @@ def describe_position(block: Block) -> tuple[str, str]:
 
 
 def read_profile(path: Path) -> list[Block]:
-    """Reads the output of `go tool covdata textfmt`, without generated code."""
-    matches = (BLOCK.fullmatch(line) for line in path.read_text().splitlines() if "generated" not in line)
+    """Reads the output of `go tool covdata textfmt`, without generated code other than validation."""
+    matches = (BLOCK.fullmatch(line) for line in path.read_text().splitlines() if not GENERATED.search(line))
     return [Block(it[1], int(it[2]), int(it[3]), int(it[4]), it[5] != "0") for it in matches if it]
 
 
-def find_exclusion(block: Block, exclusions: list[list[str]]) -> int | None:
-    """Returns the index of the first row of unreachable.txt that matches a block."""
+def find_exclusion(block: Block, exclusions: list[Row]) -> Row | None:
+    """Returns the first row that matches a block."""
     function, scopes = describe_position(block)
-    for index, (files, functions, condition, _reason) in enumerate(exclusions):
+    for row in exclusions:
+        files, functions, condition, _reason = row
         if re.search(files, block.file) and re.fullmatch(functions, function) and re.search(condition, scopes):
-            return index
+            return row
     return None
 
 
@@ -108,12 +110,16 @@ def main() -> int:
     parser.add_argument("--controllers", action="store_true", help="the profile is of the controllers and the scheduler")
     arguments = parser.parse_args()
     blocks = read_profile(arguments.profile)
-    areas = [row for row in read_table("areas.txt") if bool(CONTROLLERS.search(row[3])) == arguments.controllers]
-    exclusions = [row for row in read_table("unreachable.txt") if bool(CONTROLLERS.search(row[0])) == arguments.controllers]
-    excluded: Counter[int] = Counter()
+    areas = [row for row in read_table("areas.txt") if ("components" in row[3]) == arguments.controllers]
+    listed: set[Row] = set()
+    excluded: Counter[Row] = Counter()
     results: list[bool] = []
-    for area, goal, floor, files in areas:
-        own = [block for block in blocks if re.search(files, block.file)]
+    for area, goal, floor, lists, pattern in areas:
+        exclusions = [row for name in lists.split() for row in read_table(f"unreachable/{name}.txt")]
+        listed.update(exclusions)
+        files = {file for file in {block.file for block in blocks} if re.search(pattern, file)}
+        own = [block for block in blocks if block.file in files]
+        blocks = [block for block in blocks if block.file not in files]
         reached = sum(block.statements for block in own if block.is_reached)
         missed: list[Block] = []
         for block in own:
@@ -131,9 +137,9 @@ def main() -> int:
         if arguments.controllers:
             print_components([block for block in own if block.is_reached] + missed)
         results.append(percent >= float(floor))
-    unused = [row for index, row in enumerate(exclusions) if not excluded[index]]
+    unused = [row for row in sorted(listed) if not excluded[row]]
     for cells in unused:
-        print("unreachable.txt has a row that leaves nothing out:", " | ".join(cells))
+        print("unreachable/ has a row that leaves nothing out:", " | ".join(cells))
     results.append(not unused)
     print(f"suite coverage: {results.count(True)} passed, {results.count(False)} failed")
     return 0 if all(results) else 1
