@@ -15,6 +15,7 @@ mod issued;
 mod mask;
 mod metrics_adapter;
 mod mirror;
+mod outage;
 mod pair;
 mod path;
 mod player;
@@ -91,7 +92,7 @@ pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
     scripts
         .retain(|it| flags.only.is_empty() || flags.only.iter().any(|part| it.name.contains(part)));
     scripts.retain(|it| it.is_sample || !flags.sample);
-    scripts.retain(|it| !(it.is_undisturbed && flags.faults));
+    scripts.retain(|it| !((it.is_undisturbed || it.has_outages) && flags.faults));
     ensure!(!scripts.is_empty(), "no scenario is selected");
     let count = scripts.len() as u64;
 
@@ -101,11 +102,12 @@ pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
     folder.disable_cleanup(flags.keep.is_some());
 
     let (alone, shared): (Vec<_>, Vec<_>) = scripts.into_iter().rev().partition(|it| it.is_alone);
+    let (proxied, alone): (Vec<_>, Vec<_>) = alone.into_iter().partition(|it| it.has_outages);
     let pairs = alone.len().div_ceil(ALONE_PER_PAIR).min(flags.pairs.into());
-    let (alone, shared) = (RefCell::new(alone), RefCell::new(shared));
-    let pairs = (0..=pairs).map(async |number| {
+    let [shared, alone, proxied] = [shared, alone, proxied].map(RefCell::new);
+    let lists = [vec![&shared], vec![&alone; pairs], vec![&proxied]].concat();
+    let pairs = lists.into_iter().enumerate().map(async |(number, waiting)| {
         let folder = folder.path().join(format!("pair-{number}"));
-        let waiting = if number == 0 { &shared } else { &alone };
         pair::play_all(programs, &folder, flags, waiting).await
     });
     let failed: u64 = try_join_all(pairs).await?.into_iter().sum();

@@ -13,6 +13,7 @@ use rand_chacha::ChaCha8Rng;
 use super::accepted::RACES;
 use super::faults::{self, FaultClock};
 use super::mirror::ClusterMirror;
+use super::outage::{Outage, ProxiedControllers};
 use super::player::{Player, READ_INTERVAL};
 use super::script::{self, Script, ScriptStep};
 use super::snapshot::ClusterState;
@@ -48,6 +49,8 @@ node node-3 $LARGE
 /// The two clusters under comparison: upstream first, then Engram.
 struct ClusterPair<'a> {
     flags: &'a ScenarioFlags,
+    /// The controllers of both sides, if the scenarios have outages.
+    proxied: Vec<ProxiedControllers<'a>>,
     sides: [Side; 2],
     mirrors: [ClusterMirror; 2],
     faults: FaultClock,
@@ -62,11 +65,16 @@ pub(super) async fn play_all(
     waiting: &RefCell<Vec<Script>>,
 ) -> Result<u64> {
     let Some(are_alone) = waiting.borrow().last().map(|it| it.is_alone) else { return Ok(0) };
+    let has_outages = waiting.borrow().iter().any(|it| it.has_outages);
+    let other_api = if flags.against == "upstream" { Api::Upstream } else { Api::Engram };
     std::fs::create_dir_all(folder)?;
     let start = async |name, side_api| {
         let api = stage::API_FLAGS;
         let mut side = Side::start(programs, folder, name, Api::Engram, Store::Etcd, api).await?;
         stage::define_widgets(&side).await?;
+        if has_outages {
+            return Ok(side);
+        }
         let settings = stage::settings(&side, side_api).await?;
         let started =
             stage::start_controllers(programs, &side, side_api, "controllers", &settings)?;
@@ -76,11 +84,7 @@ pub(super) async fn play_all(
     let mut store = None;
     let other = async {
         if !flags.faults {
-            return start(
-                "engram",
-                if flags.against == "upstream" { Api::Upstream } else { Api::Engram },
-            )
-            .await;
+            return start("engram", other_api).await;
         }
         let cluster =
             ApiCluster::start(programs, folder, Api::Engram, Store::Engram, 1, stage::API_FLAGS);
@@ -90,9 +94,15 @@ pub(super) async fn play_all(
     };
     let mut sides: [Side; 2] = tokio::try_join!(start("upstream", Api::Upstream), other)?.into();
     sides.iter_mut().try_for_each(|side| stage::start_nodes(programs, side, 0))?;
+    let mut proxied = Vec::new();
+    if has_outages {
+        for (side, api) in sides.iter_mut().zip([Api::Upstream, other_api]) {
+            proxied.push(ProxiedControllers::start(programs, side, api).await?);
+        }
+    }
     let [upstream, engram] = sides.each_ref().map(|side| ClusterMirror::discover(&side.client));
     let mirrors = tokio::try_join!(upstream, engram)?.into();
-    let pair = ClusterPair { flags, sides, mirrors, faults: FaultClock::default() };
+    let pair = ClusterPair { flags, proxied, sides, mirrors, faults: FaultClock::default() };
     let faults = async {
         let Some(store) = &mut store else { return std::future::pending().await };
         faults::inject_faults(programs, store, &pair.sides[1], &pair.faults, flags.seed).await
@@ -114,7 +124,7 @@ impl ClusterPair<'_> {
             while let Some(script) = next() {
                 let began = Instant::now();
                 let players = self.players(&script, Duration::from_secs(self.flags.timeout));
-                let played = self.play(&players).await;
+                let played = self.play(&players).await.and(self.set_outage(&Outage::default()));
                 let cleaned = on_both_sides(&players, async |it| it.clean_up().await).await;
                 match played.and(cleaned.context("cleaning up")) {
                     Ok(()) => println!("same: {} ({} s)", script.name, began.elapsed().as_secs()),
@@ -131,6 +141,10 @@ impl ClusterPair<'_> {
             println!("{} faults in one cluster", self.faults.count.get());
         }
         Ok(failed)
+    }
+
+    fn set_outage(&self, outage: &Outage) -> Result<()> {
+        self.proxied.iter().zip(&self.sides).try_for_each(|(it, side)| it.set_outage(side, outage))
     }
 
     fn players<'a>(&'a self, script: &'a Script, timeout: Duration) -> [Player<'a>; 2] {
@@ -174,6 +188,7 @@ impl ClusterPair<'_> {
             }
             let taken = match step {
                 ScriptStep::Compare => self.compare(players).await,
+                ScriptStep::Outage(outage) => self.set_outage(outage),
                 ScriptStep::Event { .. } if self.flags.faults => {
                     // Engram's controller may have been killed before it sent the event. Wait
                     // anyway, so that the next step does not run too early.

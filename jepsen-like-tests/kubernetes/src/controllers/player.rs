@@ -50,7 +50,7 @@ impl<'a> Player<'a> {
         self.wait(&Expectation::parse("serviceaccount default")?).await
     }
 
-    /// Runs one step. A comparison step is left to the caller.
+    /// Runs one step. Comparisons and outages are left to the caller.
     pub(super) async fn run_step(&self, step: &ScriptStep) -> Result<()> {
         match step {
             ScriptStep::Write { kind, which, write, expects_rejection } => {
@@ -80,7 +80,7 @@ impl<'a> Player<'a> {
                 .await
             }
             ScriptStep::Reject(writes) => self.reject(writes).await,
-            ScriptStep::Compare => Ok(()),
+            ScriptStep::Compare | ScriptStep::Outage(_) => Ok(()),
         }
     }
 
@@ -198,6 +198,7 @@ impl<'a> Player<'a> {
         let kind = self.mirror.kind(kind)?;
         let objects = self.select(kind, which).await?;
         ensure!(!objects.is_empty(), "there is no {} {which}", kind.kind);
+        let (namespace, which) = self.split_namespace(which);
         for object in objects {
             let name = text(&object["metadata"]["name"]);
             match write {
@@ -209,7 +210,7 @@ impl<'a> Player<'a> {
                 }
                 _ => {}
             }
-            let path = format!("{}/{name}{subresource}", kind.path(&self.script.namespace));
+            let path = format!("{}/{name}{subresource}", kind.path(namespace));
             let (code, response) =
                 self.send_with_retry(method, &path, media, &body.to_string()).await?;
             ensure!(code < 300 || (code == 404 && name != which), RejectedWrite(response));
@@ -219,11 +220,12 @@ impl<'a> Player<'a> {
 
     async fn create(&self, kind: &str, name: &str, mut object: Value) -> Result<()> {
         let kind = self.mirror.kind(kind)?;
+        let (namespace, name) = self.split_namespace(name);
         ensure!(!object.is_array(), "the body is a list");
         object["apiVersion"] = kind.api_version.as_str().into();
         object["kind"] = kind.kind.as_str().into();
         object["metadata"]["name"] = name.into();
-        let path = kind.path(&self.script.namespace) + "?fieldValidation=Strict";
+        let path = kind.path(namespace) + "?fieldValidation=Strict";
         let (code, response) =
             self.send_with_retry("POST", &path, JSON, &object.to_string()).await?;
         ensure!(code < 300, RejectedWrite(response));
@@ -243,13 +245,19 @@ impl<'a> Player<'a> {
         Ok(body)
     }
 
+    /// Splits `NAMESPACE/NAME`. Any other name or selector is in the scenario's namespace.
+    fn split_namespace<'w>(&'w self, which: &'w str) -> (&'w str, &'w str) {
+        let parts = which.split_once('/').filter(|_| !which.contains('='));
+        parts.unwrap_or((&self.script.namespace, which))
+    }
+
     async fn select(&self, kind: &ServedKind, which: &str) -> Result<Vec<Value>> {
+        let (namespace, which) = self.split_namespace(which);
         let query = match which {
             "*" => String::new(),
             labels if labels.contains('=') => format!("?labelSelector={labels}"),
             name => format!("?fieldSelector=metadata.name={name}"),
         };
-        let namespace = &self.script.namespace;
         let (code, list) =
             self.send_with_retry("GET", &(kind.path(namespace) + &query), JSON, "").await?;
         ensure!(code == 200, "{}", list["message"]);

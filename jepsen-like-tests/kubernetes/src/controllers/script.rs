@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 
+use super::outage::Outage;
 use super::path::{FieldPath, FieldTest};
 
 /// A parsed scenario, with its definitions and its namespace substituted.
@@ -12,6 +13,7 @@ pub(super) struct Script {
     pub(super) is_sample: bool,
     pub(super) is_alone: bool,
     pub(super) is_undisturbed: bool,
+    pub(super) has_outages: bool,
     pub(super) counts_pods: bool,
     pub(super) stays: bool,
     /// The differences to ignore: a kind and a field path, or `event` or `message` and an event
@@ -41,6 +43,8 @@ pub(super) enum ScriptStep {
     },
     /// Makes the API server reject these operations on these resources, and accept all others.
     Reject(Vec<(String, String)>),
+    /// Replaces the outage that the controllers suffer.
+    Outage(Outage),
     Compare,
 }
 
@@ -145,7 +149,8 @@ impl Script {
             }
             _ => {
                 let step = parse_step(statement, false)?;
-                self.is_alone |= matches!(step, ScriptStep::Node { .. });
+                self.has_outages |= matches!(step, ScriptStep::Outage(_));
+                self.is_alone |= self.has_outages || matches!(step, ScriptStep::Node { .. });
                 let line = statement.chars().take_while(|c| *c != '\n').take(160).collect();
                 self.steps.push((line, step));
             }
@@ -194,6 +199,7 @@ fn parse_step(statement: &str, expects_rejection: bool) -> Result<ScriptStep> {
             writes.collect::<Result<_>>().map(ScriptStep::Reject)
         }
         "accept" => Ok(ScriptStep::Reject(Vec::new())),
+        "halt" | "fail" | "recover" => Outage::parse(verb, arguments).map(ScriptStep::Outage),
         "compare" => Ok(ScriptStep::Compare),
         _ => bail!("unknown step {verb:?}"),
     }

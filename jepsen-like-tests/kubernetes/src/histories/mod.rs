@@ -13,7 +13,7 @@ mod faults;
 mod finding;
 mod gateway;
 mod history;
-mod perturb;
+pub(crate) mod perturb;
 mod play;
 mod round;
 mod rules;

@@ -8,11 +8,11 @@
 
 pub(super) mod log;
 pub(super) mod plan;
-pub(super) mod proxy;
-pub(super) mod target;
+pub(crate) mod proxy;
+pub(crate) mod target;
 #[cfg(test)]
 mod tests;
-mod watch;
+pub(crate) mod watch;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -316,7 +316,8 @@ impl Relay {
     }
 }
 
-fn accept_only_json(headers: &mut HeaderMap) -> Result<()> {
+/// Makes a request accept only uncompressed JSON.
+pub(crate) fn accept_only_json(headers: &mut HeaderMap) -> Result<()> {
     headers.remove(ACCEPT_ENCODING);
     let accepted = headers.get(ACCEPT).and_then(|it| it.to_str().ok()).unwrap_or_default();
     let json = Vec::from_iter(accepted.split(',').filter(|it| it.contains("json"))).join(",");
@@ -324,7 +325,8 @@ fn accept_only_json(headers: &mut HeaderMap) -> Result<()> {
     Ok(())
 }
 
-fn build_failure(code: u16, reason: &str) -> Result<Response<Bytes>> {
+/// Returns a response with the Status object of a failure.
+pub(crate) fn build_failure(code: u16, reason: &str) -> Result<Response<Bytes>> {
     let mut response = Response::builder().status(code).header(CONTENT_TYPE, "application/json");
     if code == 429 {
         response = response.header(RETRY_AFTER, "1");

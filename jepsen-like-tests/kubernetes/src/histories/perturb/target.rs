@@ -30,7 +30,7 @@ pub(crate) struct Target {
 
 impl Target {
     /// Returns `None` for a request that addresses no resource, such as discovery.
-    pub(super) fn parse(method: &Method, uri: &Uri) -> Option<Self> {
+    pub(crate) fn parse(method: &Method, uri: &Uri) -> Option<Self> {
         let segments = Vec::from_iter(uri.path().split('/').filter(|it| !it.is_empty()));
         let (["api", _, path @ ..] | ["apis", _, _, path @ ..]) = segments.as_slice() else {
             return None;

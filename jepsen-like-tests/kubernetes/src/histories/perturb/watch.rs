@@ -21,7 +21,7 @@ use super::plan::WatchFault;
 const DELAYED_MAX: usize = 4096;
 
 /// The body of a response of the proxy. An error breaks the connection.
-pub(super) type ProxyBody = UnsyncBoxBody<Bytes, anyhow::Error>;
+pub(crate) type ProxyBody = UnsyncBoxBody<Bytes, anyhow::Error>;
 
 /// Returns the body for the client. A task reads the server's events until that body is dropped.
 pub(super) fn relay(
@@ -96,7 +96,7 @@ impl WatchRelay {
 }
 
 /// Returns the Status object of a failure.
-pub(super) fn build_status(code: u16, reason: &str) -> Value {
+pub(crate) fn build_status(code: u16, reason: &str) -> Value {
     json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "code": code, "reason": reason, "message": format!("the test's proxy returns {code}"),
