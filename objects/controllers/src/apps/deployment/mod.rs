@@ -9,6 +9,7 @@
 pub mod arithmetic;
 mod replicas;
 mod revision;
+mod rollback;
 mod rollout;
 mod status;
 

@@ -3,7 +3,7 @@
 //! Invariants: a template has one ReplicaSet, however often it is rolled out: a rollback finds the
 //! old set again and gives it the next number. Revision numbers only grow.
 
-use std::cmp::Ordering;
+use std::cmp::{Ordering, Reverse};
 use std::sync::Arc;
 
 use controller_runtime::objects::selector::Labels;
@@ -16,11 +16,12 @@ pub(super) const HASH_LABEL: &str = "pod-template-hash";
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const HISTORY: &str = "deployment.kubernetes.io/revision-history";
 pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
+pub(super) const ROLLBACK_TO: &str = "deprecated.deployment.rollback.to";
 pub(super) const MAX: &str = "deployment.kubernetes.io/max-replicas";
 /// The annotations of a Deployment that are not copied to its ReplicaSets.
-const NOT_COPIED: [&str; 6] = [
+pub(super) const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
-    "deprecated.deployment.rollback.to",
+    ROLLBACK_TO,
     REVISION,
     HISTORY,
     DESIRED,
@@ -45,17 +46,21 @@ pub(super) fn count(set: &ReplicaSet, key: &str) -> Option<i32> {
 }
 
 /// Sorts the sets by age and returns the index of the set with the Deployment's template. If
-/// several match, the oldest wins, so that the choice is deterministic.
+/// several match, the highest revision wins, and then the oldest set.
+///
+/// Compat: kube-controller-manager also creates a set for a template that differs only in an empty
+/// structure. The set that it chose has the highest revision, and must keep its pods.
 pub(super) fn sort_and_find(
     deployment: &Deployment,
     sets: &mut [Arc<ReplicaSet>],
 ) -> Option<usize> {
     sets.sort_by(|a, b| compare_by_age(a, b));
     let template = canonical(Some(&deployment.spec.template));
-    sets.iter().position(|set| {
+    let matching = sets.iter().enumerate().filter(|(_, set)| {
         let own = set.spec.template.as_ref();
         has_same_meaning(&canonical(own), &template, ["", ""])
-    })
+    });
+    matching.min_by_key(|(_, set)| Reverse(revision(set))).map(|(at, _)| at)
 }
 
 /// Returns whether two parts of templates are equal, apart from the spelling of quantities. `path`

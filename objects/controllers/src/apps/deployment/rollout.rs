@@ -12,7 +12,7 @@ use controller_runtime::objects::pods;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
 use super::arithmetic::{self, Size};
-use super::{Deployments, View, revision, status, wanted};
+use super::{Deployments, View, revision, rollback, status, wanted};
 
 pub(super) fn size(set: &ReplicaSet) -> Size {
     let status = set.status.as_ref();
@@ -42,9 +42,13 @@ impl Deployments {
         if view.new.is_some() {
             self.sync_new_set(view).await?;
         }
+        let rollback = rollback::find_request(&view.deployment);
+        if !paused && let Some(requested) = rollback {
+            return self.roll_back(view, requested).await.map(|()| None);
+        }
         if paused || is_resized(view) {
             self.resize(view).await?;
-            if paused {
+            if paused && rollback.is_none() {
                 self.clean_up(view).await?;
             }
             self.update_counts(view);
