@@ -181,7 +181,7 @@ pub(super) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSp
     }
 }
 
-fn has_template(revision: &ControllerRevision, template: &PodTemplateSpec) -> bool {
+pub(super) fn has_template(revision: &ControllerRevision, template: &PodTemplateSpec) -> bool {
     template_of(revision).as_ref() == Some(template)
 }
 

@@ -25,9 +25,10 @@ use controller_runtime::objects::pods;
 use k8s_openapi::api::apps::v1::{ControllerRevision, DaemonSet, DaemonSetStatus};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::ResourceExt;
+use serde_json::json;
 use tokio::time::Instant;
 
-use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory};
+use super::history::{OwnerRevisions, REVISION_LABEL, TemplateHistory, has_template};
 use super::workload::{self, Availability, RECHECK, label, unless_zero};
 use crate::own_writes::OwnWrites;
 use crate::pod_control::claim::claim_all;
@@ -124,9 +125,12 @@ impl DaemonSets {
         let layout = DaemonLayout::new(&template, &nodes, &pods, availability);
         let mut outcome = Ok(Some(RECHECK));
         if may_act {
-            outcome = self.sync_pods(&template, &layout).await;
+            let relabelled = self.merge_duplicates(&set, &pods, &revisions).await;
+            // A pod that still has the label of a duplicate only looks outdated.
+            let may_update = matches!(relabelled, Ok(0));
+            outcome = relabelled.and(self.sync_pods(&template, &layout, may_update).await);
             status.observed_generation = set.metadata.generation;
-            self.truncate_history(&set, &pods, &revisions).await?;
+            outcome = self.truncate_history(&set, &pods, &revisions).await.and(outcome);
         }
         self.write_status(&set, layout.status(status)).await?;
         Ok(outcome?.into_iter().chain(availability.next_change(&pods)).min())
@@ -136,6 +140,7 @@ impl DaemonSets {
         &self,
         template: &DaemonTemplate<'_>,
         layout: &DaemonLayout<'_>,
+        may_update: bool,
     ) -> ReconcileResult {
         let (set, key) = (template.set, ObjectKey::of(template.set));
         let (mut plan, mut delays) = (layout.upkeep(), Vec::new());
@@ -145,7 +150,7 @@ impl DaemonSets {
                 None => plan.delete.push(pod),
             }
         }
-        if plan.create.is_empty() && plan.delete.is_empty() {
+        if may_update && plan.create.is_empty() && plan.delete.is_empty() {
             plan = layout.update();
         }
         plan.delete.truncate(BURST);
@@ -173,6 +178,33 @@ impl DaemonSets {
             self.own.recorder.warning(set, "FailedDaemonPod", message);
         }
         delay
+    }
+
+    /// Moves the pods of revisions that repeat the current template to the newest revision, and
+    /// deletes those revisions once no pod is left to move. Returns the number of moved pods.
+    async fn merge_duplicates(
+        &self,
+        set: &DaemonSet,
+        pods: &[Arc<Pod>],
+        revisions: &OwnerRevisions,
+    ) -> Result<usize, Error> {
+        let mut duplicates = revisions.older.clone();
+        duplicates.retain(|it| has_template(it, &set.spec.template));
+        let newest = hash_of(&revisions.newest);
+        let mut moved = 0;
+        for hash in duplicates.iter().map(|it| hash_of(it)).filter(|it| *it != newest) {
+            for pod in pods.iter().filter(|pod| label(&pod.metadata, REVISION_LABEL) == hash) {
+                let metadata = json!({"uid": pod.uid(), "labels": {REVISION_LABEL: newest}});
+                requests::patch(&self.own.client, &**pod, json!({"metadata": metadata})).await?;
+                moved += 1;
+            }
+        }
+        // Order: while the cache shows a pod's old label, only the revision proves it current.
+        if moved == 0 {
+            duplicates.retain(|it| !is_being_deleted(&it.metadata));
+            self.history.delete(&duplicates).await?;
+        }
+        Ok(moved)
     }
 
     /// Deletes old revisions beyond the history limit. Revisions that pods still use count against
