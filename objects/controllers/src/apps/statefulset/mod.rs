@@ -126,6 +126,21 @@ impl StatefulSets {
         plan: &StatefulPlan,
         revisions: &OwnerRevisions,
     ) -> Result<(), Error> {
+        let upkeep = self.maintain_pods(set, plan).await;
+        // In a parallel set, a pod that cannot be repaired must not keep another from returning.
+        if upkeep.is_err() && plan::is_ordered(set) {
+            return upkeep;
+        }
+        let demand = PodDemand::replicas(set.spec.replicas.unwrap_or(1));
+        let ordinals = &plan.create[..self.own.limit_creations(set, demand, plan.create.len())];
+        self.create_pods(set, ordinals, revisions).await.and(upkeep)?;
+        for pod in &plan.surplus {
+            self.set_claim_owners(set, pod).await?;
+        }
+        self.delete_pods(set, &plan.delete).await
+    }
+
+    async fn maintain_pods(&self, set: &StatefulSet, plan: &StatefulPlan) -> Result<(), Error> {
         self.delete_pods(set, &plan.finished).await?;
         for pod in &plan.pending {
             self.create_claims(set, pod).await?;
@@ -134,13 +149,7 @@ impl StatefulSets {
         for pod in &plan.repair {
             self.repair_pod(set, pod).await?;
         }
-        let demand = PodDemand::replicas(set.spec.replicas.unwrap_or(1));
-        let ordinals = &plan.create[..self.own.limit_creations(set, demand, plan.create.len())];
-        self.create_pods(set, ordinals, revisions).await?;
-        for pod in &plan.surplus {
-            self.set_claim_owners(set, pod).await?;
-        }
-        self.delete_pods(set, &plan.delete).await
+        Ok(())
     }
 
     async fn create_pods(

@@ -63,7 +63,7 @@ impl<'a> NumberedPods<'a> {
     /// Plans the next step. `newest` is the name of the revision that holds the StatefulSet's
     /// current template.
     pub(super) fn plan(&self, newest: &str) -> StatefulPlan {
-        let is_ordered = self.set.spec.pod_management_policy.as_deref() != Some("Parallel");
+        let is_ordered = is_ordered(self.set);
         let mut plan = StatefulPlan::default();
         for number in ordinals(self.set) {
             let pod = self.members.get(&number).copied();
@@ -163,6 +163,10 @@ pub(super) fn stays_on_current_revision(set: &StatefulSet, ordinal: i64) -> bool
         None => set.status.as_ref().and_then(|status| status.current_replicas),
     };
     is_rolling(set) && ordinal < ordinals(set).start + i64::from(held_back.unwrap_or(0))
+}
+
+pub(super) fn is_ordered(set: &StatefulSet) -> bool {
+    set.spec.pod_management_policy.as_deref() != Some("Parallel")
 }
 
 fn is_rolling(set: &StatefulSet) -> bool {

@@ -42,6 +42,11 @@ impl StatefulSets {
         {
             (Ok(false), None) => return Ok(()),
             (Ok(_), Some(patch)) => {
+                if patch.get("spec").is_some()
+                    && let Err(error) = self.create_claims(set, pod).await
+                {
+                    return self.report(set, "Update", pod, Err(error));
+                }
                 requests::patch(&self.own.client, pod, patch).await.map_err(Error::from)
             }
             (result, _) => result.map(drop),
