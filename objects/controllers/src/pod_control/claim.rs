@@ -162,7 +162,11 @@ where
     K: InformerKind,
 {
     let mut owners = object.meta().owner_references.clone().unwrap_or_default();
-    owners.push(controller_reference(owner));
+    let reference = controller_reference(owner);
+    match owners.iter_mut().find(|it| it.uid == reference.uid) {
+        Some(present) => *present = reference,
+        None => owners.push(reference),
+    }
     let mut finalizers = object.meta().finalizers.clone().unwrap_or_default();
     let missing = finalizer.filter(|finalizer| !finalizers.iter().any(|has| has == finalizer));
     finalizers.extend(missing.map(str::to_owned));
