@@ -10,11 +10,12 @@ use controller_runtime::api::requests::{update, update_status};
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_all, reconcile_keys};
-use controller_runtime::error::ReconcileResult;
+use controller_runtime::error::{ReconcileResult, is_conflict};
 use controller_runtime::informer::Informer;
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
 use controller_runtime::queue::Queue;
+use controller_runtime::recorder::Recorder;
 use futures::FutureExt;
 use k8s_openapi::api::networking::v1::{IPAddress, ServiceCIDR};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
@@ -35,6 +36,7 @@ pub async fn run(context: Context) {
     let it = Arc::new(ServiceRanges {
         clock: context.clock,
         client: context.client.clone(),
+        recorder: context.recorder("service-cidr-controller"),
         ranges: context.informer(),
         addresses: context.informer(),
         queue: Queue::paced(Duration::from_millis(100)),
@@ -52,6 +54,7 @@ pub async fn run(context: Context) {
 
 struct ServiceRanges {
     client: Client,
+    recorder: Recorder,
     ranges: Informer<ServiceCIDR>,
     addresses: Informer<IPAddress>,
     queue: Queue<ObjectKey>,
@@ -122,7 +125,12 @@ impl ServiceRanges {
             last_transition_time: Time(self.clock.now()),
             observed_generation: None,
         });
-        update_status(&self.client, &range).await?;
+        update_status(&self.client, &range).await.inspect_err(|error| {
+            if !is_being_deleted(&range.metadata) && !is_conflict(error) {
+                let message = "The ServiceCIDR Status can not be set to Ready=True";
+                self.recorder.warning(&range, "KubernetesServiceCIDRError", message);
+            }
+        })?;
         Ok(None)
     }
 }
