@@ -66,8 +66,14 @@ impl VolumeBinder {
             self.report_wait_for_consumer(&claim);
         } else if self.settings.provisions {
             match self.provisioner_of(class) {
-                Ok(provisioner) => self.assign_provisioner(&provisioner, claim).await?,
+                Ok(provisioner) => {
+                    self.assign_provisioner(&provisioner, &mut claim).await?;
+                    self.report_wait_for_provisioner(&provisioner, &claim);
+                }
                 Err(error) => {
+                    if let ProvisionerError::Disabled { plugin } = &error {
+                        self.assign_provisioner(plugin, &mut claim).await?;
+                    }
                     self.recorder.warning(&claim, "ProvisioningFailed", error.to_string())
                 }
             }
@@ -110,24 +116,27 @@ impl VolumeBinder {
     async fn assign_provisioner(
         &self,
         provisioner: &str,
-        mut claim: PersistentVolumeClaim,
+        claim: &mut PersistentVolumeClaim,
     ) -> Result<(), Error> {
         if claim.annotations().get(PROVISIONER[0]).is_none_or(|named| named != provisioner) {
             claim.annotations_mut().extend(PROVISIONER.map(|key| (key.into(), provisioner.into())));
-            update(&self.client, &claim).await.inspect_err(|error| {
+            update(&self.client, &*claim).await.inspect_err(|error| {
                 if !is_conflict(error) {
                     let message = format!("Error saving claim: {}", message_of(error));
-                    self.recorder.warning(&claim, "ProvisioningFailed", message);
+                    self.recorder.warning(&*claim, "ProvisioningFailed", message);
                 }
             })?;
         }
+        Ok(())
+    }
+
+    fn report_wait_for_provisioner(&self, provisioner: &str, claim: &PersistentVolumeClaim) {
         let message = format!(
             "Waiting for a volume to be created either by the external provisioner '{provisioner}' \
              or manually by the system administrator. If volume creation is delayed, please verify \
              that the provisioner is running and correctly registered."
         );
-        self.recorder.normal(&claim, "ExternalProvisioning", message);
-        Ok(())
+        self.recorder.normal(claim, "ExternalProvisioning", message);
     }
 }
 
