@@ -101,7 +101,12 @@ impl DiskAttacher {
         attachment.metadata.name = Some(name);
         attachment.spec.attacher = driver.to_owned();
         attachment.spec.node_name = node.to_owned();
-        attachment.spec.source.persistent_volume_name = Some(demand.disk.volume.clone());
+        match &demand.disk.inline_spec {
+            Some(spec) => attachment.spec.source.inline_volume_spec = Some(spec.clone()),
+            None => {
+                attachment.spec.source.persistent_volume_name = Some(demand.disk.volume.clone())
+            }
+        }
         match create(&self.client, &attachment).await {
             Err(error) if !is_already_exists(&error) => {
                 let reason =

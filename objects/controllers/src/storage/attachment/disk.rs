@@ -4,7 +4,7 @@
 
 use controller_runtime::objects::migrated_volumes::MigratedVolume;
 use credentials::digest::sha256_hex;
-use k8s_openapi::api::core::v1::{FCVolumeSource, PersistentVolume, Volume};
+use k8s_openapi::api::core::v1::{FCVolumeSource, PersistentVolume, PersistentVolumeSpec, Volume};
 use kube::ResourceExt;
 
 use crate::storage::fields::VolumeFields;
@@ -47,6 +47,8 @@ pub(super) struct AttachableDisk {
     pub(super) volume: String,
     /// Whether the disk can be attached to only one node at a time.
     pub(super) is_exclusive: bool,
+    /// The description for the CSI driver, if the disk has no PersistentVolume.
+    pub(super) inline_spec: Option<PersistentVolumeSpec>,
 }
 
 impl AttachableDisk {
@@ -62,14 +64,18 @@ impl AttachableDisk {
             }
         };
         let is_exclusive = !volume.access_modes().iter().any(|mode| mode.ends_with("Many"));
-        Some(Self { id, volume: volume.name_any(), is_exclusive })
+        Some(Self { id, volume: volume.name_any(), is_exclusive, inline_spec: None })
     }
 
     pub(super) fn from_inline_volume(volume: &Volume) -> Option<Self> {
+        if let Some(translated) = super::inline::translate(volume) {
+            let disk = Self::from_persistent_volume(&translated)?;
+            return Some(Self { inline_spec: translated.spec, ..disk });
+        }
         let id = match &volume.iscsi {
             Some(iscsi) => DiskId::from_iscsi(&iscsi.target_portal, &iscsi.iqn, iscsi.lun),
             None => DiskId::from_fibre_channel(volume.fc.as_ref()?)?,
         };
-        Some(Self { id, volume: volume.name.clone(), is_exclusive: false })
+        Some(Self { id, volume: volume.name.clone(), is_exclusive: false, inline_spec: None })
     }
 }

@@ -11,13 +11,16 @@
 mod attaching;
 mod detaching;
 mod disk;
+mod inline;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use controller_runtime::api::Api;
 use controller_runtime::context::Context;
-use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
+use controller_runtime::controller::{
+    all_synced, on_change, queue_all, queue_changes, reconcile_keys,
+};
 use controller_runtime::error::{Error, ReconcileResult};
 use controller_runtime::informer::Informer;
 use controller_runtime::informer::lookup::{Lookup, both_states};
@@ -146,9 +149,10 @@ impl DiskAttacher {
         for attachment in self.attachments.list() {
             let name = attachment.spec.source.persistent_volume_name.as_ref();
             let volume = name.and_then(|name| self.volumes.get(&ObjectKey::new("", name)));
-            if let Some(disk) =
-                volume.and_then(|volume| AttachableDisk::from_persistent_volume(&volume))
-            {
+            let spec = attachment.spec.source.inline_volume_spec.clone();
+            let volume =
+                volume.unwrap_or_else(|| PersistentVolume { spec, ..Default::default() }.into());
+            if let Some(disk) = AttachableDisk::from_persistent_volume(&volume) {
                 note(&attachment.spec.node_name, disk.id, DiskStage::Attaching { deadline: None });
             }
         }
@@ -174,9 +178,7 @@ impl DiskAttacher {
         on_change(&self.volumes, self, |it, change| {
             change.object().claim_key().iter().for_each(|claim| it.queue_users(claim));
         });
-        on_change(&self.drivers, self, |it, _| {
-            it.pods_by_claim.all().iter().for_each(|pod| it.queue_node_of(pod));
-        });
+        on_change(&self.drivers, self, |it, _| queue_all(&it.queue, it.nodes.list()));
     }
 
     fn queue_users(&self, claim: &ObjectKey) {
@@ -239,7 +241,8 @@ impl DiskAttacher {
 
     fn disk_of(&self, pod: &Pod, volume: &Volume) -> Option<AttachableDisk> {
         let Some(key) = claim_key(pod, volume) else {
-            return AttachableDisk::from_inline_volume(volume);
+            return AttachableDisk::from_inline_volume(volume)
+                .filter(|it| self.needs_attachment(&it.id));
         };
         let claim = self.claims.get(&key).filter(|claim| claim.phase() == "Bound")?;
         if volume.ephemeral.is_some() && !is_controlled_by(&claim.metadata, pod) {
