@@ -16,7 +16,7 @@ pub(crate) type ExpressionVariable = (&'static str, Arc<Shape>);
 #[derive(Debug)]
 pub(crate) struct ConfiguredExpression {
     pub(crate) text: String,
-    program: Program,
+    pub(crate) program: Program,
     variable: ExpressionVariable,
 }
 

@@ -1,5 +1,7 @@
 //! Expressions, compiled once and evaluated often.
 
+use std::collections::BTreeSet;
+
 use crate::bindings::Bindings;
 use crate::check::{CheckedTree, check};
 use crate::environment::Environment;
@@ -7,7 +9,7 @@ use crate::estimate::{Range, estimate};
 use crate::plan::{PlanNode, plan};
 use crate::syntax::parse;
 use crate::syntax::source::CompileError;
-use crate::syntax::tree::{Expr, ExprKind};
+use crate::syntax::tree::{Expr, ExprKind, Literal};
 use crate::types::Type;
 use crate::value::{Failure, Value};
 
@@ -17,8 +19,8 @@ pub struct Program {
     pub(crate) plan: PlanNode,
     result: Type,
     cost: Range,
-    /// The names of the variables that the expression uses.
-    variables: Vec<String>,
+    /// The names of the variables that the expression uses, and `variable.field` for their fields.
+    variables: BTreeSet<String>,
 }
 
 /// The result and the cost of an evaluation.
@@ -57,10 +59,10 @@ impl Program {
         self.cost
     }
 
-    /// Returns whether the expression refers to the variable.
+    /// Returns whether the expression refers to a variable, or selects `variable.field`.
     #[must_use]
     pub fn uses(&self, variable: &str) -> bool {
-        self.variables.iter().any(|known| known == variable)
+        self.variables.contains(variable)
     }
 
     /// Evaluates the expression, and stops once its cost exceeds `cost_max`.
@@ -73,16 +75,28 @@ impl Program {
     }
 }
 
-fn variables(checked: &CheckedTree) -> Vec<String> {
-    let mut names = Vec::new();
+fn variables(checked: &CheckedTree) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
     let mut nodes: Vec<&Expr> = vec![&checked.root];
     while let Some(node) = nodes.pop() {
-        if let ExprKind::Ident(name) = &node.kind
-            && !names.contains(name)
-        {
-            names.push(name.clone());
-        }
+        names.extend(used_name(node));
         nodes.extend(node.children());
     }
     names
+}
+
+fn used_name(node: &Expr) -> Option<String> {
+    let (operand, field) = match &node.kind {
+        ExprKind::Ident(name) => return Some(name.clone()),
+        ExprKind::Select(select) => (&select.operand, &select.field),
+        ExprKind::Call(call) if call.function == "_?._" => match &call.args[..] {
+            [operand, Expr { kind: ExprKind::Literal(Literal::String(field)), .. }] => {
+                (operand, field)
+            }
+            _ => return None,
+        },
+        _ => return None,
+    };
+    let ExprKind::Ident(variable) = &operand.kind else { return None };
+    Some(format!("{variable}.{field}"))
 }

@@ -18,7 +18,9 @@ use super::user::{
     ANONYMOUS, AUTHENTICATED, MASTERS, UNAUTHENTICATED, User, service_account,
     service_account_groups,
 };
-use crate::status::{Status, quoted};
+use crate::status::{FieldErrors, Status, quoted};
+use crate::validation::at::At;
+use crate::validation::checks::domain_prefixed_path;
 
 const USER: &str = "impersonate-user";
 const UID: &str = "impersonate-uid";
@@ -269,19 +271,19 @@ impl ImpersonationRights<'_> {
 /// Returns the reason why an extra key or value may not be impersonated in a restricted mode, if
 /// any.
 fn validate_extra(key: &str, values: &[String]) -> Option<String> {
-    let reason = match key.split_once('/') {
-        _ if key.is_empty() => "the empty string key in extra is not allowed".to_owned(),
-        Some((domain, path)) if !domain.is_empty() && !path.is_empty() => {
-            if !values.iter().any(String::is_empty) {
-                return None;
-            }
-            "the empty string value in extra is not allowed".to_owned()
-        }
-        _ => format!(
-            "an invalid key in extra is not allowed: extra.key: Invalid value: {}: must be a \
-             domain-prefixed path (such as \"acme.io/foo\")",
-            quoted(key)
-        ),
+    let mut errors = FieldErrors::new();
+    let user = serde_json::json!({"extra": {"key": key}});
+    domain_prefixed_path(&At::without_schema(&user).at("extra.key"), &mut errors);
+    let reason = if key.is_empty() {
+        "the empty string key in extra is not allowed".to_owned()
+    } else if let Some(errors) = errors.aggregate() {
+        format!("an invalid key in extra is not allowed: {errors}")
+    } else if key != key.to_lowercase() {
+        format!("a non-lowercase key in extra is not allowed: {}", quoted(key))
+    } else if values.iter().any(String::is_empty) {
+        "the empty string value in extra is not allowed".to_owned()
+    } else {
+        return None;
     };
     Some(format!("impersonating {reason}"))
 }

@@ -27,10 +27,14 @@ pub(super) enum AccountTokenError {
     AccountUid { found: String, claimed: String },
     #[error("service account token has been invalidated")]
     BoundObjectDeleted,
+    #[error("the claim {0} has the wrong type")]
+    ClaimType(&'static str),
     #[error(
-        "{kind} UID ({found}) does not match service account {} ref claim ({claimed})",
-        .kind.to_lowercase()
+        "feature gate \"APIServerWebhookAuthenticationToken\" is disabled, but token is webhook \
+         bound"
     )]
+    BoundToWebhook,
+    #[error("{kind} UID ({found}) does not match service account {kind} ref claim ({claimed})")]
     BoundObjectUid { kind: &'static str, found: String, claimed: String },
     #[error(transparent)]
     Lookup(#[from] Status),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use api_base::access::issuer::Issuer;
-use api_base::access::user::{MASTERS, User};
+use api_base::access::user::{MASTERS, User, service_account};
 use async_trait::async_trait;
 use credentials::Token;
 use registry::{PatchKind, PatchOptions, Registry, RequestContext, Target, object};
@@ -59,7 +59,7 @@ impl<'a> LegacyClaims<'a> {
         if let Some((claim, _)) = needed.into_iter().find(|(_, value)| value.is_empty()) {
             return Err(LegacyTokenError::MissingClaim(claim));
         }
-        if account_user(read.namespace, read.account, "").name != subject {
+        if service_account(subject) != Some((read.namespace, read.account)) {
             return Err(LegacyTokenError::Subject);
         }
         Ok(read)

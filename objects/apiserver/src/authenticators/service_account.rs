@@ -16,6 +16,7 @@ use schema::Value;
 use serde::Deserialize;
 
 use super::error::AccountTokenError;
+use super::oidc::strings_of;
 
 /// The tolerated clock skew, in seconds.
 const LEEWAY_SECONDS: i64 = 60;
@@ -58,8 +59,8 @@ struct Reference {
 }
 
 impl Reference {
-    fn read(claims: &Value, claim: &str) -> Option<Self> {
-        Self::deserialize(claims.get("kubernetes.io")?.get(claim)?).ok()
+    fn read(claims: &Value, claim: &str) -> serde_json::Result<Option<Self>> {
+        Option::deserialize(&claims["kubernetes.io"][claim])
     }
 }
 
@@ -68,7 +69,7 @@ impl AccountTokenCheck {
     /// exist.
     async fn user(&self, claims: &Value, now: i64) -> Result<User, AccountTokenError> {
         let namespace = claims["kubernetes.io"]["namespace"].as_str().unwrap_or_default();
-        let account = Reference::read(claims, "serviceaccount").unwrap_or_default();
+        let account = Reference::read(claims, "serviceaccount")?.unwrap_or_default();
         let found = find(&self.registry, "serviceaccounts", namespace, &account.name).await?;
         let place = format!("{namespace}/{}", account.name);
         match found {
@@ -89,15 +90,20 @@ impl AccountTokenCheck {
             let name = format!("authentication.kubernetes.io/{name}");
             extra.push((name, vec![value.to_owned()]));
         };
-        let node = Reference::read(claims, "node");
-        if let Some(secret) = Reference::read(claims, "secret") {
-            self.check_bound(("secrets", "Secret"), namespace, &secret, now).await?;
-        } else if let Some(pod) = Reference::read(claims, "pod") {
-            self.check_bound(("pods", "Pod"), namespace, &pod, now).await?;
+        let webhooks = ["validatingwebhookconfiguration", "mutatingwebhookconfiguration"];
+        if webhooks.iter().any(|claim| !claims["kubernetes.io"][claim].is_null()) {
+            return Err(AccountTokenError::BoundToWebhook);
+        }
+        let node = Reference::read(claims, "node")?;
+        if let Some(secret) = Reference::read(claims, "secret")? {
+            self.check_bound("secret", namespace, &secret, now).await?;
+        }
+        if let Some(pod) = Reference::read(claims, "pod")? {
+            self.check_bound("pod", namespace, &pod, now).await?;
             add("pod-name", &pod.name);
             add("pod-uid", &pod.uid);
         } else if let Some(node) = &node {
-            self.check_bound(("nodes", "Node"), "", node, now).await?;
+            self.check_bound("node", "", node, now).await?;
         }
         if let Some(node) = node.filter(|node| !node.name.is_empty()) {
             add("node-name", &node.name);
@@ -115,12 +121,12 @@ impl AccountTokenCheck {
     /// Checks that the object to which a token is bound still exists.
     async fn check_bound(
         &self,
-        (plural, kind): (&str, &'static str),
+        kind: &'static str,
         namespace: &str,
         reference: &Reference,
         now: i64,
     ) -> Result<(), AccountTokenError> {
-        match find(&self.registry, plural, namespace, &reference.name).await? {
+        match find(&self.registry, &format!("{kind}s"), namespace, &reference.name).await? {
             Some(found) if found.uid != reference.uid => Err(AccountTokenError::BoundObjectUid {
                 kind,
                 found: found.uid,
@@ -151,32 +157,26 @@ pub(super) fn shared_audiences(
     claims: &Value,
     requested: &[String],
 ) -> Result<Vec<String>, AccountTokenError> {
-    let given: Vec<&str> = match &claims["aud"] {
-        Value::String(one) => vec![one],
-        Value::Array(all) => all.iter().filter_map(Value::as_str).collect(),
-        _ => Vec::new(),
-    };
-    let given = match given.is_empty() {
-        true => issuer.audiences().iter().map(String::as_str).collect(),
-        false => given,
-    };
-    let shared: Vec<String> =
-        requested.iter().filter(|one| given.contains(&one.as_str())).cloned().collect();
+    let given = strings_of(&claims["aud"]).ok_or(AccountTokenError::ClaimType("aud"))?;
+    let given = if given.is_empty() { issuer.audiences().to_vec() } else { given };
+    let shared: Vec<String> = requested.iter().filter(|one| given.contains(one)).cloned().collect();
     if !shared.is_empty() {
         return Ok(shared);
     }
-    let given = given.into_iter().map(str::to_owned).collect();
     Err(AccountTokenError::Audiences { given, wanted: requested.to_vec() })
 }
 
 fn check_times(claims: &Value, now: i64) -> Result<(), AccountTokenError> {
     // Compat: a timestamp may have fractional seconds.
-    let time = |claim: &str| claims[claim].as_f64().map(|seconds| seconds as i64);
-    if time("nbf").is_some_and(|begin| now + LEEWAY_SECONDS < begin) {
+    let time = |claim: &'static str| match claims[claim].as_f64() {
+        None if !claims[claim].is_null() => Err(AccountTokenError::ClaimType(claim)),
+        seconds => Ok(seconds.map(|seconds| seconds as i64)),
+    };
+    if time("nbf")?.is_some_and(|begin| now + LEEWAY_SECONDS < begin) {
         Err(AccountTokenError::NotYetValid)
-    } else if time("exp").is_some_and(|end| now - LEEWAY_SECONDS > end) {
+    } else if time("exp")?.is_some_and(|end| now - LEEWAY_SECONDS > end) {
         Err(AccountTokenError::Expired)
-    } else if time("iat").is_some_and(|issued| now + LEEWAY_SECONDS < issued) {
+    } else if time("iat")?.is_some_and(|issued| now + LEEWAY_SECONDS < issued) {
         Err(AccountTokenError::IssuedInFuture)
     } else {
         Ok(())

@@ -259,18 +259,14 @@ fn compile_extra(extra: &[ExtraMapping]) -> Result<Vec<(String, AttributeSource)
     extra.iter().enumerate().map(compile).collect()
 }
 
-/// Returns whether the text of an expression contains `claims.NAME` or `claims.?NAME`.
+/// Returns whether an expression is valid and selects `claims.NAME` or `claims.?NAME`.
 fn selects_claim(expression: &str, name: &str) -> bool {
-    let is_in_name = |it: char| it.is_alphanumeric() || it == '_';
-    expression.split("claims").skip(1).any(|rest| {
-        let Some(rest) = rest.trim_start().strip_prefix('.') else { return false };
-        let rest = rest.trim_start().trim_start_matches('?').trim_start();
-        rest.strip_prefix(name).is_some_and(|rest| !rest.starts_with(is_in_name))
-    })
+    ConfiguredExpression::compile("", expression, claims_variable())
+        .is_ok_and(|it| it.program.uses(&format!("claims.{name}")))
 }
 
 /// Reads a claim that is a string, a list of strings, or null.
-pub(super) fn strings_of(claim: &Value) -> Option<Vec<String>> {
+pub(crate) fn strings_of(claim: &Value) -> Option<Vec<String>> {
     match claim {
         Value::Null => Some(Vec::new()),
         Value::Array(items) => items.iter().map(|it| it.as_str().map(str::to_owned)).collect(),

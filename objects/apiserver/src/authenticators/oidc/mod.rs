@@ -24,6 +24,7 @@ use futures::future::join_all;
 pub(crate) use self::file::AnonymousSettings;
 use self::file::AuthenticationSettings;
 pub use self::file::{AuthenticationSource, OidcOptions};
+pub(super) use self::mapping::strings_of;
 use crate::configuration::ConfigurationError;
 
 /// The time between attempts to reach an issuer. Compat: kube-apiserver's value.
@@ -109,9 +110,6 @@ impl TokenCheck for OidcTokenCheck {
         // The audience in the token is the provider's client, which stands for this server.
         let own = audiences.iter().filter(|audience| self.own_audiences.contains(audience));
         let audiences: Vec<String> = own.cloned().collect();
-        if audiences.is_empty() {
-            return Err("oidc: the token is valid only for the audiences of this server".into());
-        }
-        Ok(Some(TokenOwner { user, audiences }))
+        Ok((!audiences.is_empty()).then_some(TokenOwner { user, audiences }))
     }
 }
