@@ -31,6 +31,8 @@ pub struct RequestContext {
     pub authorizers: Option<Arc<Authorizers>>,
     /// The annotations of the request's audit events. `None` if the request is not audited.
     pub annotations: Option<Annotations>,
+    /// The time at which the request times out. `None` if it has no time limit.
+    pub deadline: Option<tokio::time::Instant>,
     /// The warnings to send with the response.
     pub warnings: Warnings,
     /// The verb's options as untyped JSON, for admission. Null if the verb has no options.

@@ -124,7 +124,9 @@ impl WebhookCaller {
         };
         let uid = request.cluster.seams().uid();
         let request_body = review::build_request(request, resource, version, &uid, objects);
-        let query = format!("timeout={}s", webhook.timeout.as_secs());
+        let left = request.context().deadline.map(|at| at - tokio::time::Instant::now());
+        let left = left.map_or(webhook.timeout, |left| left.min(webhook.timeout));
+        let query = format!("timeout={}s", left.as_millis().div_ceil(1000));
         let limits =
             CallLimits { timeout: webhook.timeout, response_bytes_max: RESPONSE_BYTES_MAX };
         let _excluded = ExcludedWait::begin();

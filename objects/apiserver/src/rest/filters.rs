@@ -105,6 +105,7 @@ impl ApiState {
             }
             // WithRequestDeadline
             let deadline = RequestDeadline::start(&info, self.request_timeout)?;
+            info.deadline = Some(deadline.at);
             // WithPriorityAndFairness, or WithMaxInFlightLimit
             let seat = self.take_seat(&info, notes.class.as_deref(), deadline).await;
             let seat = seat.inspect_err(|_| notes.is_dropped = true)?;

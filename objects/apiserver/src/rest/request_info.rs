@@ -35,6 +35,8 @@ pub(crate) struct RequestInfo {
     pub(crate) uri: Uri,
     /// The point in a path that starts with `/past/POINT`. The attributes describe the rest.
     pub(crate) past: Option<String>,
+    /// The time at which the request times out, once that is known.
+    pub(crate) deadline: Option<tokio::time::Instant>,
     /// The client's IP address.
     pub(crate) peer: Option<IpAddr>,
     /// The annotations for the request's audit record, if the request is audited.
@@ -74,6 +76,7 @@ impl RequestInfo {
             uri,
             past: past.map(|point| String::from_utf8_lossy(&point).into_owned()),
             peer,
+            deadline: None,
             annotations: None,
             audit_parent: None,
             upgrade,

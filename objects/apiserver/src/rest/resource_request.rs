@@ -39,6 +39,7 @@ pub(crate) fn context(state: &ApiState, info: &RequestInfo) -> RequestContext {
         user_agent: info.header(USER_AGENT).to_owned(),
         verb: info.attributes.action().verb.to_owned(),
         authorizers: Some(Arc::clone(&state.authorizers)),
+        deadline: info.deadline,
         annotations: info.annotations.clone(),
         options: Arc::new(options::write_options_json(info.query.pairs())),
         ..RequestContext::default()
@@ -270,7 +271,7 @@ impl ResourceRequest<'_> {
                 if extra_warnings.is_empty() && added.is_empty() {
                     return Err(status);
                 }
-                let mut response = response::from_status(&status, form);
+                let mut response = response::from_status(&status, self.info.error_form());
                 warn(&mut response, extra_warnings);
                 warn(&mut response, &added);
                 return Ok(response);
