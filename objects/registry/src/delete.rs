@@ -60,6 +60,17 @@ impl Registry {
         target.check_namespace()?;
         let mut write =
             self.begin_write(&target.resource, "delete", &target.namespace, &target.name).await?;
+        // The client means a damaged object, and this object is intact or has been repaired.
+        if options.ignore_read_errors {
+            write.was_stale().await?;
+            let resource = &target.resource;
+            let reason =
+                "unsafe deletion is not allowed because the object is decodable from storage";
+            return Err(match write.current {
+                Some(_) => super::errors::storage_conflict(target, reason),
+                None => Status::not_found(resource.group(), resource.plural(), &target.name),
+            });
+        }
         let mut options = options.clone();
         // Compat: a slow request must not go on to delete a successor with all its contents.
         if target.resource.rule.is_parent
@@ -224,6 +235,7 @@ impl Registry {
         options: &DeleteOptions,
         list: &ListOptions,
     ) -> Result<ListPage, Status> {
+        options.check_for_collection()?;
         let listed = self.list(context, target, list).await?;
         let context = &RequestContext { omits_name: true, ..context.clone() };
         let mut has_deleted = false;

@@ -75,7 +75,7 @@ pub fn default_deletion(
             Ok(DeletionStep::Mark(Box::new(marked)))
         }
         Some(_) => Ok(DeletionStep::MarkAndRemove(Box::new(marked))),
-        _ => Ok(DeletionStep::Remove(Box::new(marked))),
+        _ => Ok(DeletionStep::Remove(Box::new(current.value.clone()))),
     }
 }
 

@@ -87,6 +87,18 @@ pub(crate) fn invalid_patch(value: &str, detail: &str) -> Status {
     Status::invalid("", "", "", errors)
 }
 
+/// Builds the conflict error for a stored object that does not fit the request. Compat: the message
+/// is kube-apiserver's, which exposes details of its storage layer.
+pub(crate) fn storage_conflict(target: &crate::Target, detail: &str) -> Status {
+    let resource = &target.resource;
+    let key = resource.key(&target.namespace, &target.name);
+    let reason = format!(
+        "StorageError: invalid object, Code: 4, Key: /registry{key}, ResourceVersion: 0, \
+         AdditionalErrorMsg: {detail}"
+    );
+    Status::conflict(resource.group(), resource.plural(), &target.name, &reason)
+}
+
 /// Builds the error for an unsupported patch media type.
 pub(crate) fn unsupported_patch() -> Status {
     Status {

@@ -163,6 +163,11 @@ pub fn delete_options_json(query: &Query) -> Value {
     if let Some(orphan) = flag(query, "orphanDependents") {
         options["orphanDependents"] = orphan.into();
     }
+    for name in ["uid", "resourceVersion"] {
+        if let Some(value) = first(query, name).filter(|value| !value.is_empty()) {
+            options["preconditions"][name] = value.into();
+        }
+    }
     options
 }
 
@@ -265,6 +270,10 @@ impl PatchOptions {
 impl GetOptions {
     /// Parses the options of a get request.
     pub fn from_query(query: &Query) -> Result<Self, Status> {
+        if flag(query, "export") == Some(true) {
+            let message = "the export parameter, deprecated since v1.14, is no longer supported";
+            return Err(Status::bad_request(message));
+        }
         Ok(Self { resource_version: text(query, "resourceVersion") })
     }
 }
@@ -292,24 +301,22 @@ fn check_not_both_set(orphan: bool, policy: Option<&str>, errors: &mut FieldErro
 impl DeleteOptions {
     /// Parses delete options from the query, which is used if the request has no body.
     pub fn from_query(query: &Query) -> Result<Self, Status> {
+        let mut body = delete_options_json(query);
+        body["gracePeriodSeconds"] = integer(query, "gracePeriodSeconds")?.into();
+        body["propagationPolicy"] = first(query, "propagationPolicy").into();
+        body[IGNORE_READ_ERRORS] = flag(query, IGNORE_READ_ERRORS).into();
+        Self::from_body(&body)
+    }
+
+    /// Rejects the option that only the deletion of a single object accepts.
+    pub(crate) fn check_for_collection(&self) -> Result<(), Status> {
         let mut errors = FieldErrors::new();
-        let grace_period_seconds = integer(query, "gracePeriodSeconds")?;
-        let orphan_dependents = flag(query, "orphanDependents");
-        let policy = first(query, "propagationPolicy");
-        check_not_both_set(orphan_dependents.is_some(), policy, &mut errors);
-        let propagation = policy.and_then(|policy| parse_propagation(policy, &mut errors));
-        let dry_run: Vec<&str> =
-            query.iter().filter(|(key, _)| key == "dryRun").map(|(_, v)| v.as_str()).collect();
-        let dry_run = check_dry_run(&dry_run, &mut errors);
-        reject_if_invalid("DeleteOptions", errors)?;
-        Ok(Self {
-            grace_period_seconds,
-            preconditions: Preconditions::default(),
-            ignore_read_errors: flag(query, IGNORE_READ_ERRORS).unwrap_or(false),
-            orphan_dependents,
-            propagation,
-            dry_run,
-        })
+        if self.ignore_read_errors {
+            let detail =
+                "is not allowed with DELETECOLLECTION, try again after removing the option";
+            errors.invalid(&FieldPath::new(IGNORE_READ_ERRORS), true, detail);
+        }
+        reject_if_invalid("DeleteOptions", errors)
     }
 
     /// Parses delete options from a decoded and normalized `DeleteOptions` body.
@@ -322,6 +329,14 @@ impl DeleteOptions {
         let dry_run: Vec<&str> =
             body["dryRun"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
         let dry_run = check_dry_run(&dry_run, &mut errors);
+        for other in
+            ["propagationPolicy", "orphanDependents", "gracePeriodSeconds", "preconditions"]
+        {
+            if body[IGNORE_READ_ERRORS] == true && !body[other].is_null() {
+                let detail = format!("cannot be set together with .{other}");
+                errors.invalid(&FieldPath::new(IGNORE_READ_ERRORS), true, detail);
+            }
+        }
         reject_if_invalid("DeleteOptions", errors)?;
         let precondition = |name: &str| body["preconditions"][name].as_str().map(str::to_owned);
         Ok(Self {

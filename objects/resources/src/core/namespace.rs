@@ -14,7 +14,7 @@ use registry::deletion::{self, DeletionStep, collector_finalizers};
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::names::time_text;
 use registry::object;
-use registry::options::DeleteOptions;
+use registry::options::{DeleteOptions, Propagation};
 use registry::rules::ResourceRule;
 use registry::selectable::{Fields, NAME_FIELD, scalars};
 use registry::served_resource::ServedResource;
@@ -69,7 +69,12 @@ fn deletion(
     let mut terminating = current.value.clone();
     object::set(&mut terminating, "deletionTimestamp", Value::from(time_text(now)));
     terminating["status"]["phase"] = Value::from("Terminating");
-    if let Some(finalizers) = collector_finalizers(resource, &terminating, options) {
+    let mut options = options.clone();
+    // Compat: for a namespace, `orphanDependents=false` selects foreground deletion.
+    if options.orphan_dependents.take_if(|orphans| !*orphans).is_some() {
+        options.propagation = Some(Propagation::Foreground);
+    }
+    if let Some(finalizers) = collector_finalizers(resource, &terminating, &options) {
         object::set_finalizers(&mut terminating, finalizers);
     }
     Ok(DeletionStep::Mark(Box::new(terminating)))
