@@ -103,6 +103,21 @@ pub(crate) fn to_stored(object: &mut Value) {
     metadata.remove("selfLink");
 }
 
+/// Turns numbers such as `3.0` into integers, as Go does when it encodes a custom object. A typed
+/// client cannot read `3.0` into an integer field, so one such object would fail all of its lists.
+pub(crate) fn convert_whole_floats(value: &mut Value) {
+    match value {
+        Value::Object(members) => members.values_mut().for_each(convert_whole_floats),
+        Value::Array(items) => items.iter_mut().for_each(convert_whole_floats),
+        Value::Number(number) if number.is_f64() => {
+            if let Some(whole) = number.as_f64().and_then(|it| it.to_string().parse::<i64>().ok()) {
+                *number = whole.into();
+            }
+        }
+        _ => {}
+    }
+}
+
 /// Returns the bytes to store for an object's JSON.
 pub(crate) fn escape_for_storage(rule: &super::rules::ResourceRule, json: Bytes) -> Bytes {
     if !rule.needs_go_escapes {

@@ -21,6 +21,9 @@ use super::{Registry, errors, object, prepare, strict};
 
 const KIND: &str = "Scale";
 const API_VERSION: &str = "autoscaling/v1";
+/// Stands for the replicas of a custom object that has none, so that a patch which does not set
+/// them cannot scale the object to zero.
+const UNSET_REPLICAS: i32 = i32::MIN;
 
 impl Registry {
     pub(crate) async fn get_scale(
@@ -90,7 +93,18 @@ impl Registry {
                     &current.value,
                 );
                 object::set(&mut live, "managedFields", owners);
+                let paths = target.resource.custom.as_ref().and_then(|it| it.scale.as_ref());
+                paths.map(|paths| paths.read(&current.value, false)).transpose()?;
+                let unset = paths.filter(|paths| paths.read(&current.value, true).is_err());
+                if unset.is_some() {
+                    live["spec"]["replicas"] = UNSET_REPLICAS.into();
+                }
                 let scale = make(current, live)?;
+                if let Some(paths) = unset.filter(|_| scale["spec"]["replicas"] == UNSET_REPLICAS) {
+                    let path = &paths.spec_replicas;
+                    let message = format!("the spec replicas field {path:?} cannot be empty");
+                    return Err(Status::bad_request(message));
+                }
                 let mut object = with_replicas(target, &scale, current)?;
                 let owners = &scale["metadata"]["managedFields"];
                 let owners = fields::scale::merge_scale_owners(
@@ -190,7 +204,8 @@ fn check_patched_uid(target: &Target, scale: &Value, current: &Current) -> Resul
 /// Returns the current object with the replica count from a `Scale`.
 fn with_replicas(target: &Target, scale: &Value, current: &Current) -> Result<Value, Status> {
     let replicas = scale["spec"]["replicas"].as_i64().unwrap_or(0);
-    if replicas < 0 {
+    // The validation of a custom object reports a negative count under its own path.
+    if replicas < 0 && target.resource.custom.is_none() {
         let mut errors = FieldErrors::new();
         let path = FieldPath::new("spec").child("replicas");
         errors.invalid(&path, replicas, "must be greater than or equal to 0");

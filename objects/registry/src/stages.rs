@@ -157,6 +157,9 @@ impl Registry {
         is_stored: &mut Option<bool>,
     ) -> Result<Attempt, Status> {
         object::to_stored(new);
+        if spec.target.resource.custom.is_some() {
+            object::convert_whole_floats(new);
+        }
         if let Some(old) = request.old {
             fields::keep_times(new, old);
             if !spec.dry_run && unserved::finalizes_namespace(&spec.target.resource, new, old) {

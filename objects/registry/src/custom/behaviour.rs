@@ -25,6 +25,10 @@ pub(crate) static CUSTOM: Kind = Kind {
 
 /// The kind definition for custom resources with a status subresource.
 pub(crate) static CUSTOM_WITH_STATUS: Kind = Kind {
+    hooks: Hooks {
+        prepare_status: |new, old| object::keep(new, old, "generateName"),
+        ..CUSTOM.hooks
+    },
     rule: ResourceRule {
         generation: Generation::Content,
         status_metadata: StatusMetadata::KeepAll,

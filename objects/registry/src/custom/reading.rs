@@ -33,6 +33,7 @@ impl StoredReader for CustomRules {
         if !self.versions.has_several_versions() {
             self.schema.add_defaults(&mut value);
         }
+        object::convert_whole_floats(&mut value);
         let fields = self.selectable.iter();
         let fields = fields
             .map(|path| (Cow::Owned(path.to_string()), selectable::scalar(&value, path)))

@@ -15,14 +15,17 @@ impl ScalePaths {
     }
 
     /// Returns the spec and status of an object's `Scale`. *Errors*: 500 if `require_replicas` is
-    /// set and the object has no desired replica count.
+    /// set and the object has no desired replica count, or if a count is not an integer.
     pub(crate) fn read(
         &self,
         object: &Value,
         require_replicas: bool,
     ) -> Result<(Value, Value), Status> {
-        let number = |path| nested_field(object, path, "int64", Value::as_i64).ok().flatten();
-        let wanted = number(&self.spec_replicas);
+        let number = |path| {
+            nested_field(object, path, "int64", Value::as_i64)
+                .map_err(|it| Status::unknown(it.to_string()))
+        };
+        let wanted = number(&self.spec_replicas)?;
         if require_replicas && wanted.is_none() {
             let path = &self.spec_replicas;
             let reason = format!("the spec replicas field {path:?} does not exist");
@@ -32,7 +35,7 @@ impl ScalePaths {
             None | Some(0) => json!({}),
             Some(wanted) => json!({ "replicas": wanted }),
         };
-        let mut status = json!({"replicas": number(&self.status_replicas).unwrap_or(0)});
+        let mut status = json!({"replicas": number(&self.status_replicas)?.unwrap_or(0)});
         let selector = nested_field(object, &self.selector, "string", Value::as_str).ok().flatten();
         if let Some(selector) = selector.filter(|selector| !selector.is_empty()) {
             status["selector"] = selector.into();

@@ -24,11 +24,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         known_finalizers: false,
         default: default_definition,
-        default_stored: |definition| {
-            if items(definition, "status.storedVersions").is_empty() {
-                record_stored_version(definition);
-            }
-        },
+        default_stored: default_stored_versions,
         prepare_create: record_stored_version,
         prepare_update: |new, _| record_stored_version(new),
         create: |definition, errors| self::validate_definition(definition, None, errors),
@@ -65,6 +61,13 @@ fn default_definition(definition: &mut Value) {
         fill(spec, "conversion", json!({"strategy": "None"}));
         with(spec, "conversion.webhook.clientConfig.service", |it| fill(it, "port", 443));
     });
+    default_stored_versions(definition);
+}
+
+fn default_stored_versions(definition: &mut Value) {
+    if items(definition, "status.storedVersions").is_empty() {
+        record_stored_version(definition);
+    }
 }
 
 /// Adds the current storage version to `status.storedVersions`, because objects may be stored in
