@@ -36,6 +36,16 @@ impl SentEmptyParts {
         self.0.lock().iter().any(|part| !is_outside(&part.path))
     }
 
+    /// Removes each of the named lists from the status if the client sent it empty.
+    pub(crate) fn clear_status_lists(&self, lists: &[&str], object: &mut Value) {
+        let Some(Value::Object(status)) = object.get_mut("status") else { return };
+        for part in self.0.lock().iter() {
+            if let Some(list) = part.path.strip_prefix("status.").filter(|it| lists.contains(it)) {
+                status.remove(list);
+            }
+        }
+    }
+
     /// Adds an error, with the given message, for each of the listed paths that the client sent
     /// empty.
     pub(crate) fn reject_empty(&self, lists: &[(&str, &str)], errors: &mut FieldErrors) {

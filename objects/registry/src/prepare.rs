@@ -172,7 +172,11 @@ impl Registry {
             }
             UpdatePart::Status => {
                 resource.behaviour.prepare_subresource(self, new, old);
-                return self.prepare_status(resource, new, old);
+                self.prepare_status(resource, new, old)?;
+                if let Some(parts) = spec.empty_parts {
+                    parts.clear_status_lists(resource.rule.clearable_status_lists, new);
+                }
+                return Ok(());
             }
             UpdatePart::Finalizers => {
                 object::keep_top(new, old, "status");
@@ -235,7 +239,7 @@ impl Registry {
         let kept: &[&str] = match resource.rule.status_metadata {
             StatusMetadata::Free => &[],
             StatusMetadata::KeepLabels => &["labels"],
-            StatusMetadata::KeepOwners => &["ownerReferences"],
+            StatusMetadata::KeepOwners => &["ownerReferences", "deletionTimestamp"],
             StatusMetadata::KeepAll => {
                 &["labels", "annotations", "finalizers", "ownerReferences", "deletionTimestamp"]
             }

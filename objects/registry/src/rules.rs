@@ -52,7 +52,7 @@ pub enum StatusMetadata {
     Free,
     /// The old labels are kept.
     KeepLabels,
-    /// The old owner references are kept.
+    /// The old owner references and deletion timestamp are kept.
     KeepOwners,
     /// All metadata that a client can set is kept.
     KeepAll,
@@ -120,6 +120,8 @@ pub struct ResourceRule {
     /// Overrides of the fields that a write may own, by subresource. The empty name stands for the
     /// main resource.
     pub field_masks: &'static [(&'static str, Mask)],
+    /// The lists in the status that survive an update which omits them, and that `[]` clears.
+    pub clearable_status_lists: &'static [&'static str],
     /// The time after an object's last write at which the object expires.
     pub ttl: Option<Duration>,
     /// The group and version in which objects are stored. Empty means the preferred version.
@@ -166,6 +168,7 @@ impl ResourceRule {
         returns_deleted: false,
         grace: Grace::None,
         field_masks: &[],
+        clearable_status_lists: &[],
         ttl: None,
         stored: ("", ""),
         fields: FieldLabels::METADATA,

@@ -102,6 +102,7 @@ impl ClusterView<'_> {
             *new = changed;
             return Ok(Vec::new());
         }
+        let owners_warning = crate::fields::restore_invalid_owners(&mut changed, new);
         let duplicates_warning = prepare::dedup_owner_references(&mut changed);
         prepare::check_namespace(&target.resource, &target.namespace, &mut changed)?;
         if matches!(form, SubresourceForm::Whole) {
@@ -120,6 +121,7 @@ impl ClusterView<'_> {
         Ok(duplicates_warning
             .map(|text| text.replace("duplicate entries;", replacement))
             .into_iter()
+            .chain(owners_warning)
             .collect())
     }
 }

@@ -20,6 +20,7 @@ mod track;
 pub(super) use owners::FieldOwner;
 pub(super) use times::keep_times;
 pub use track::mark_reset;
+pub(super) use track::restore_invalid_owners;
 
 use api_base::validation::metadata::MANAGER_BYTES_MAX;
 use schema::apply::Mask;

@@ -67,6 +67,19 @@ pub(super) struct Ownership {
     pub(super) time: Option<String>,
 }
 
+/// The fault in an entry of `managedFields`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidOwner {
+    #[error("operation must be `Apply` or `Update`")]
+    Operation,
+    #[error("apiVersion must not be empty")]
+    NoVersion,
+    #[error("missing fieldsType in managed fields entry {0}")]
+    NoType(usize),
+    #[error("invalid fields in managed fields entry {0}")]
+    Fields(usize),
+}
+
 /// All owners of an object's fields.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Owners(Vec<Ownership>);
@@ -89,20 +102,25 @@ impl Owners {
     }
 
     /// Parses the `managedFields` entries that a client sent.
-    ///
-    /// Returns `None` if an entry is invalid.
-    pub(super) fn read(list: &Value) -> Option<Self> {
-        let read = |entry: &Value| {
-            let is_known = matches!(entry["operation"].as_str(), Some("Apply" | "Update"));
-            let has_version = entry["apiVersion"].as_str().is_some_and(|text| !text.is_empty());
-            if !is_known || !has_version || entry["fieldsType"] != "FieldsV1" {
-                return None;
+    pub(super) fn read(list: &Value) -> Result<Self, InvalidOwner> {
+        let read = |(index, entry): (usize, &Value)| {
+            let text = |name: &str| entry[name].as_str().unwrap_or_default();
+            if !matches!(text("operation"), "Apply" | "Update") {
+                return Err(InvalidOwner::Operation);
             }
-            let fields = FieldSet::read(&entry["fieldsV1"]).ok()?;
-            Some(Ownership { owner: parse_owner(entry), fields, time: parse_time(entry) })
+            if text("apiVersion").is_empty() {
+                return Err(InvalidOwner::NoVersion);
+            }
+            let fields = match text("fieldsType") {
+                "" => return Err(InvalidOwner::NoType(index)),
+                "FieldsV1" => FieldSet::read(&entry["fieldsV1"]).ok(),
+                _ => None,
+            };
+            let fields = fields.ok_or(InvalidOwner::Fields(index))?;
+            Ok(Ownership { owner: parse_owner(entry), fields, time: parse_time(entry) })
         };
-        let entries = list.as_array().into_iter().flatten().map(read);
-        entries.collect::<Option<_>>().map(Self::deduplicate)
+        let entries = list.as_array().into_iter().flatten().enumerate().map(read);
+        entries.collect::<Result<_, _>>().map(Self::deduplicate)
     }
 
     /// Removes duplicate entries. If an owner has several entries, the last entry wins.

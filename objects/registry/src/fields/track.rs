@@ -49,7 +49,31 @@ pub fn mark_reset(object: &mut Value) {
     }
 }
 
+/// Restores the `managedFields` if admission has made them invalid, and returns a warning then.
+pub(crate) fn restore_invalid_owners(changed: &mut Value, before: &Value) -> Option<String> {
+    let list = &changed["metadata"]["managedFields"];
+    if *list == before["metadata"]["managedFields"] {
+        return None;
+    }
+    let error = Owners::read(list).err()?;
+    object::keep(changed, before, "managedFields");
+    Some(format!(
+        ".metadata.managedFields was in an invalid state after admission; this could be caused by \
+         an outdated mutating admission controller; please fix your requests: {error}"
+    ))
+}
+
 impl Registry {
+    /// Records the server as the owner of the status fields that it has changed.
+    pub fn track_own_status(&self, resource: &ServedResource, old: &Value, new: &mut Value) {
+        let author = Author {
+            manager: "kube-apiserver".to_owned(),
+            subresource: "status".to_owned(),
+            now: self.seams().now_text(),
+        };
+        self.track(resource, &author, Some(old), new);
+    }
+
     /// Sets the field owners of an object that is not stored, such as a review.
     pub fn track_new(
         &self,
@@ -127,7 +151,7 @@ fn initial_owners(subresource: &str, given: Value, known: &Value) -> Owners {
         return Owners::default();
     }
     match Owners::read(&given) {
-        Some(owners) if !owners.is_empty() => owners,
+        Ok(owners) if !owners.is_empty() => owners,
         _ => Owners::from_stored(known.clone()),
     }
 }

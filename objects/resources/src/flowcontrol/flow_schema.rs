@@ -7,7 +7,7 @@ use api_base::tables::columns::{AGE, Column, NAME, Printer};
 use api_base::tables::read::{at, condition, integer, items, text};
 use api_base::validation::at::At;
 use api_base::validation::checks;
-use api_base::validation::edit::{self, ensure_object, fill_zero};
+use api_base::validation::edit::{ensure_object, fill_zero};
 use api_base::validation::metadata::NameRule;
 use registry::kind::{GENERIC, Hooks, Kind};
 use registry::rules::{Generation, ResourceRule, StatusMetadata};
@@ -27,7 +27,7 @@ pub(crate) const KIND: Kind = Kind {
                 fill_zero(spec, "matchingPrecedence", 1000);
             }
         },
-        prepare_status: |new, old| edit::take_from(new, old, "spec"),
+        prepare_status: |new, old| registry::object::keep(new, old, "generateName"),
         create: validate_schema,
         update: |it, _, errors| validate_schema(it, errors),
         status: validation::validate_status,

@@ -20,7 +20,7 @@ pub(crate) const KIND: Kind = Kind {
     hooks: Hooks {
         name: NameRule::Subdomain,
         default: default_level,
-        prepare_status: |new, old| edit::take_from(new, old, "spec"),
+        prepare_status: |new, old| registry::object::keep(new, old, "generateName"),
         create: validate_level,
         update: |it, _, errors| validate_level(it, errors),
         status: validation::validate_status,

@@ -193,12 +193,13 @@ impl Eviction<'_> {
                     return Err(rejection);
                 }
             };
-            let Some(counted) = counted else {
+            let Some(mut counted) = counted else {
                 if writing.was_stale().await? {
                     continue;
                 }
                 return Ok(EvictionPermit::IfUnchanged);
             };
+            registry.track_own_status(&resource, &current.value, &mut counted);
             if let Attempt::Done(_) = writing.write(&counted, self.dry_run).await? {
                 return Ok(EvictionPermit::Unconditional);
             }

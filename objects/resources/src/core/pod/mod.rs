@@ -44,7 +44,6 @@ use registry::rules::{Generation, Grace, ResourceRule, StatusMetadata};
 use registry::selectable::{Fields, NAME_FIELD, NAMESPACE_FIELD, scalar_or_absent, scalars};
 use registry::{Behaviour, Registry};
 use schema::Value;
-use schema::apply::Mask;
 use serde_json::json;
 use values::quantity::Amount;
 
@@ -88,18 +87,7 @@ pub(crate) const KIND: Kind = Kind {
     rule: ResourceRule {
         generation: Generation::Spec,
         status_metadata: StatusMetadata::KeepOwners,
-        field_masks: &[
-            ("ephemeralcontainers", Mask::Only(&["spec.ephemeralContainers"])),
-            (
-                "resize",
-                Mask::Only(&[
-                    "spec.containers.*.resources",
-                    "spec.containers.*.resizePolicy",
-                    "spec.initContainers.*.resources",
-                    "spec.initContainers.*.resizePolicy",
-                ]),
-            ),
-        ],
+        clearable_status_lists: &["resourceClaimStatuses"],
         returns_deleted: true,
         grace: Grace::Pod,
         fields: FIELDS,
