@@ -68,7 +68,7 @@ impl Registry {
         if request.dry_run {
             return match self.get_latest(resource, namespace, name).await? {
                 None => Ok(Revision::NONE),
-                Some(existing) => Err(already_exists(resource, name, &existing.value)),
+                Some(existing) => Err(already_exists(resource, new, &existing.value)),
             };
         }
         // Compat: in kube-apiserver, a dry run does not reach this check.
@@ -81,7 +81,7 @@ impl Registry {
                 let existing =
                     current.map(|stored| self.read_stored(resource, &stored)).transpose()?;
                 let value = existing.map(|current| current.value).unwrap_or_default();
-                Err(already_exists(resource, name, &value))
+                Err(already_exists(resource, new, &value))
             }
         }
     }
@@ -119,8 +119,12 @@ impl NameRetries {
     }
 }
 
-fn already_exists(resource: &ServedResource, name: &str, existing: &Value) -> Status {
-    let mut status = Status::already_exists(resource.group(), resource.plural(), name);
+fn already_exists(resource: &ServedResource, new: &Value, existing: &Value) -> Status {
+    let name = object::text(new, "name");
+    let mut status = match object::text(new, "generateName") {
+        "" => Status::already_exists(resource.group(), resource.plural(), name),
+        _ => Status::generate_name_conflict(resource.group(), resource.plural(), name),
+    };
     if object::is_deleting(existing) {
         status.message = format!("object is being deleted: {}", status.message);
     }

@@ -64,6 +64,8 @@ impl Registry {
         let resource = &*target.resource;
         let scope = ReadScope::read(target, options)?;
         let non_empty = |text: &String| (!text.is_empty()).then(|| text.clone());
+        // Compat: a list that names a single object has no further page.
+        let is_single = scope.name.is_some() && scope.namespace.is_some() == resource.namespaced();
         let query = ListQuery {
             skips_unreadable: false,
             namespace: scope.namespace.clone(),
@@ -74,7 +76,7 @@ impl Registry {
                 "NotOlderThan" => Some(Match::NotOlderThan),
                 _ => None,
             },
-            limit: usize::try_from(options.limit).unwrap_or(0),
+            limit: if is_single { 0 } else { usize::try_from(options.limit).unwrap_or(0) },
             continue_token: non_empty(&options.continue_token),
             selection: scope.selection.clone(),
         };
@@ -148,6 +150,11 @@ impl ReadScope {
             found.map(|term| term.value.clone()).filter(|value| !value.is_empty())
         };
         let named = Some(target.name.clone()).filter(|name| !name.is_empty());
+        if named.is_some() && !options.field_selector.is_empty() && named != exact("metadata.name")
+        {
+            let message = "fieldSelector metadata.name doesn't match requested name";
+            return Err(Status::bad_request(message));
+        }
         let name = named.or_else(|| exact("metadata.name"));
         let namespace = Some(target.namespace.clone())
             .filter(|namespace| resource.namespaced() && !namespace.is_empty())

@@ -165,7 +165,7 @@ fn check_may_create(context: &RequestContext, spec: &WriteSpec<'_>) -> Result<()
     if verdict.is_allowed {
         return Ok(());
     }
-    Err(Status::forbidden(resource.group(), resource.plural(), &target.name, &verdict.reason))
+    Err(action.forbidden(&verdict.reason))
 }
 
 /// Checks that the new object's UID, if it has one, equals the UID of the stored object.

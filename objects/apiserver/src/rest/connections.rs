@@ -163,8 +163,13 @@ async fn serve_http(
             request.extensions_mut().insert(recheck.clone());
         }
         let open = (counter.open(), recheck);
+        // hyper omits the body of a response to HEAD only in HTTP/1.
+        let omits_body = is_http2 && request.method() == http::Method::HEAD;
         async move {
-            let response = state.serve_request(request.map(CallBody::Client), presented).await;
+            let mut response = state.serve_request(request.map(CallBody::Client), presented).await;
+            if omits_body {
+                *response.body_mut() = super::response::Body::empty();
+            }
             Ok::<_, Infallible>(response.map(|body| body.keep_alive(open)))
         }
     });

@@ -186,7 +186,8 @@ impl<'a> Clause<'a> {
         };
         let objects = matches!(offer, Offer::Objects | Offer::Watch);
         match (part("as"), part("g")) {
-            ("", _) => Some(ResponseShape::Object),
+            _ if !matches!(part("stream"), "" | "watch") => None,
+            ("", "") if part("v").is_empty() => Some(ResponseShape::Object),
             ("APIGroupDiscoveryList", "apidiscovery.k8s.io") => {
                 let offered = matches!(offer, Offer::Discovery | Offer::CoreDiscovery);
                 (offered && part("v") == "v2").then_some(ResponseShape::Discovery)

@@ -5,7 +5,7 @@
 use api_base::access::user::User;
 use api_base::status::Status;
 use http::StatusCode;
-use registry::CreateOptions;
+use registry::{CreateOptions, prepare, strict};
 use schema::Value;
 use serde_json::json;
 
@@ -45,13 +45,17 @@ pub(super) async fn handle(
     let media = Media::of(info.content_type())?;
     let review = async {
         let mut input = body::object(&resource.schema, &wanted, None, media, &bytes)?;
+        let warnings = strict::report_findings(input.findings, options.field_validation, &wanted)?;
+        prepare::check_namespace(resource, &request.target.namespace, &mut input.value)?;
         state.registry.track_new(&request.context, &request.target, &options, &mut input.value);
         let (user, namespace) = (&info.attributes.user, &request.target.namespace);
         let value = match resource.plural() {
             "tokenreviews" => token_review::evaluate(state, input.value).await?,
             plural => evaluate(state, user, plural, namespace, input.value).await?,
         };
-        Ok(response::document(StatusCode::CREATED, form, &value))
+        let mut response = response::document(StatusCode::CREATED, form, &value);
+        super::warnings::warn(&mut response, &warnings);
+        Ok(response)
     };
     request.run_write(&bytes, review).await
 }
@@ -79,6 +83,7 @@ async fn evaluate(
             if namespace.is_empty() {
                 return Err(Status::bad_request("no namespace on request"));
             }
+            review["metadata"] = json!({});
             review["spec"] = json!({});
             access_reviews::rules(&state.authorizers, user, &namespace)
         }

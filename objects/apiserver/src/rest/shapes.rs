@@ -34,7 +34,13 @@ impl Shaper {
     /// Creates the converter for a request. *Errors*: `includeObject` has an unknown value.
     pub(crate) fn new(request: &ResourceRequest<'_>) -> Result<Self, Status> {
         let include = request.info.query.first("includeObject").unwrap_or_default();
-        let include = IncludeObject::parse(include).map_err(Status::bad_request)?;
+        let include = IncludeObject::parse(include).map_err(|_| {
+            Status::bad_request(format!(
+                "Unable to convert to Table as requested: includeObject: Invalid value: {}: must \
+                 be 'Metadata', 'Object', 'None', or empty",
+                api_base::status::quoted(include)
+            ))
+        })?;
         let internal_annotation = request.resource().rule.internal_annotation.map(|(name, _)| name);
         let kinds = request.state.registry.kinds();
         let facts = Arc::clone(&request.resource().facts);
@@ -137,7 +143,9 @@ impl Shaper {
                 let item = &*self.internal(&item);
                 self.table(printer, [item], metadata, version, Headers::Hidden)["rows"][0].take()
             }
-            ResponseShape::MetadataList(_) => tables::partial_object(&self.internal(&item)),
+            ResponseShape::MetadataList(version) => {
+                with_api_version(tables::partial_object(&self.internal(&item)), version)
+            }
             _ => {
                 // Compat: list items include `kind` and `apiVersion` only for custom resources.
                 if let (None, Some(members)) = (&self.custom, item.as_object_mut()) {

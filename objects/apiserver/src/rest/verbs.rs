@@ -33,7 +33,14 @@ pub(crate) async fn handle(
         }
         return no_such_resource(state, path);
     };
-    let verb = info.attributes.verb.ok_or_else(Status::method_not_allowed)?;
+    let Some(verb) = info.attributes.verb else {
+        // Compat: across namespaces, a custom resource has routes only for lists and watches.
+        let resource = state.registry.resource(&facts.group, &facts.version, &facts.plural);
+        if resource.is_some_and(|it| it.custom.is_some() && it.namespaced() && !path.in_namespace) {
+            return Ok(response::no_such_page());
+        }
+        return Err(Status::method_not_allowed());
+    };
     check_names(path)?;
     // Reject a write with a malformed query. kube-apiserver continues without the bad parameter,
     // which may be `dryRun` or a deletion's selector.
@@ -61,6 +68,7 @@ pub(crate) async fn handle(
 fn no_such_resource(state: &ApiState, path: &ResourcePath) -> Result<HttpResponse, Status> {
     let catalogue = state.registry.catalogue();
     let resource = catalogue.resource(&path.group, &path.version, &path.resource);
+    let resource = resource.filter(|it| it.namespaced() == path.in_namespace);
     if let (Some(resource), Some(_)) =
         (resource.filter(|resource| resource.custom.is_some()), &path.subresource)
     {
@@ -121,7 +129,11 @@ async fn dispatch(
     }
     let request = build_request(state, info, route)?;
     if verb == Verb::Patch {
-        let kind = patch_kind(info).ok_or_else(|| VerbRejection::ByRouter(unknown_patch()))?;
+        // Compat: a custom resource rejects an unknown type as it rejects a strategic merge patch.
+        let fallback = request.resource().custom.as_ref().map(|_| PatchKind::Strategic);
+        let kind = patch_kind(info)
+            .or(fallback)
+            .ok_or_else(|| VerbRejection::ByRouter(unknown_patch()))?;
         return Ok(request.patch(kind, body, form).await?);
     }
     Ok(request.handle(verb, body, form).await?)
@@ -143,12 +155,13 @@ fn form_for(
         form => form,
     };
     choose(offer).map_err(|error| match error {
-        NegotiationError::UnknownType => {
+        NegotiationError::UnknownType if !is_custom() => {
             VerbRejection::ByRouter(request_info::not_acceptable(error, offer))
         }
         // Compat: a watch is first negotiated like a list, and fails with the list's error, before
         // streaming formats are considered.
-        NegotiationError::UnknownShape => {
+        _ => {
+            let error = NegotiationError::UnknownShape;
             let offer = choose(Offer::Objects).map_or(Offer::Objects, |_| offer);
             VerbRejection::ByResource(request_info::not_acceptable(error, offer))
         }

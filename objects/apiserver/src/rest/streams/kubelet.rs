@@ -64,8 +64,13 @@ async fn log_error_status(pod: &str, response: Response<Incoming>) -> Status {
     let (reason, summary) = match code {
         400 => return Status::bad_request(body),
         401 => (Reason::Unauthorized, "the server has asked for the client to provide credentials"),
-        403 => (Reason::Forbidden, body.trim_end()),
+        403 => (Reason::Forbidden, &*body),
         404 => (Reason::NotFound, "the server could not find the requested resource"),
+        429 => (
+            Reason::TooManyRequests,
+            "the server has received too many requests and has asked us to try again later",
+        ),
+        503 => (Reason::ServiceUnavailable, "the server is currently unable to handle the request"),
         500 => return Status::internal(body),
         _ => return Status::internal(format!("the kubelet returned {code}: {}", quoted(&body))),
     };
@@ -89,6 +94,9 @@ pub(super) async fn session(
         node => request.object("nodes", node).await?,
     };
     if info.upgrade.is_none() {
+        if !is_simulated(&node) {
+            address(&node, &state.nodes.address_types)?;
+        }
         return Err(Status::bad_request("Upgrade request required"));
     }
     if is_simulated(&node) {
