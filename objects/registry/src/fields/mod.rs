@@ -91,8 +91,8 @@ fn mask(resource: &ServedResource, subresource: &str) -> Option<Mask> {
         return Some(*mask);
     }
     match subresource {
-        "" | "finalize" if resource.has_status() => Some(Mask::Without(&["status"])),
-        "status" => Some(Mask::Without(match resource.rule.status_metadata {
+        "" | "finalize" if resource.has_status() => Some(Mask::without(&["status"])),
+        "status" => Some(Mask::without(match resource.rule.status_metadata {
             StatusMetadata::Free => &["spec"],
             StatusMetadata::KeepLabels => &["spec", "metadata.labels"],
             StatusMetadata::KeepOwners => {

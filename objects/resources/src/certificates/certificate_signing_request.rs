@@ -45,9 +45,9 @@ pub(crate) const KIND: Kind = Kind {
         fields: FIELDS,
         extract: Some(selectable_fields),
         field_masks: &[
-            ("", Mask::Without(&["spec", "status"])),
-            ("status", Mask::Without(&["spec", "status.conditions"])),
-            ("approval", Mask::Without(&["spec", "status.certificate"])),
+            ("", Mask::without(&["spec", "status"])),
+            ("status", Mask::without(&["spec", "status.conditions"])),
+            ("approval", Mask::without(&["spec", "status.certificate"])),
         ],
         ..ResourceRule::BASE
     },

@@ -21,11 +21,14 @@ pub struct FieldSet(Map<String, Value>);
 
 /// A filter for the fields that a write may own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mask {
-    /// All fields except these paths and their nested fields. A path has the form `spec.replicas`.
-    Without(&'static [&'static str]),
-    /// Only these paths and their nested fields. `*` matches any field.
-    Only(&'static [&'static str]),
+pub struct Mask(&'static [&'static str]);
+
+impl Mask {
+    /// Allows all fields except these paths and their nested fields. A path has the form
+    /// `spec.replicas`.
+    pub const fn without(paths: &'static [&'static str]) -> Self {
+        Self(paths)
+    }
 }
 
 impl FieldSet {
@@ -135,19 +138,9 @@ impl FieldSet {
 
     /// Keeps only the fields that the mask allows.
     pub fn keep(&mut self, mask: Mask) {
-        match mask {
-            Mask::Without(paths) => {
-                for path in paths {
-                    let path: Vec<&str> = path.split('.').collect();
-                    remove_subtree(&mut self.0, &path);
-                }
-            }
-            Mask::Only(paths) => {
-                let paths: Vec<Vec<&str>> =
-                    paths.iter().map(|path| path.split('.').collect()).collect();
-                let paths: Vec<&[&str]> = paths.iter().map(Vec::as_slice).collect();
-                keep_only(&mut self.0, &paths);
-            }
+        for path in mask.0 {
+            let path: Vec<&str> = path.split('.').collect();
+            remove_subtree(&mut self.0, &path);
         }
     }
 
@@ -273,31 +266,6 @@ fn remove_subtree(from: &mut Map<String, Value>, path: &[&str]) {
     } else if existing.len() == 1 {
         existing.remove(SELF);
     }
-}
-
-fn keep_only(fields: &mut Map<String, Value>, paths: &[&[&str]]) {
-    fields.retain(|name, inner| {
-        if name == SELF {
-            return false;
-        }
-        let fits = |first: &str| first == "*" || name.strip_prefix("f:") == Some(first);
-        let rest: Vec<&[&str]> = paths
-            .iter()
-            .filter_map(|path| path.split_first())
-            .filter(|(first, _)| fits(first))
-            .map(|(_, rest)| rest)
-            .collect();
-        if rest.iter().any(|rest| rest.is_empty()) {
-            return true;
-        }
-        let Value::Object(inner) = inner else { return false };
-        let stays = !rest.is_empty() && SetNode(inner).is_member();
-        keep_only(inner, &rest);
-        if stays && !inner.is_empty() {
-            inner.insert(SELF.to_owned(), Value::Object(Map::new()));
-        }
-        stays || !inner.is_empty()
-    });
 }
 
 fn collect_paths(

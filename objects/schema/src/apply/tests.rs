@@ -120,22 +120,13 @@ fn field_sets_support_union_intersection_and_difference() {
 }
 
 #[test]
-fn masks_exclude_or_select_subtrees_of_a_field_set() {
-    let fields = || {
-        set(json!({
-            "f:metadata": {"f:labels": {".": {}, "f:a": {}}, "f:annotations": {}},
-            "f:spec": {"f:containers": {
-                "k:{\"name\":\"c\"}": {".": {}, "f:resources": {"f:limits": {}}, "f:image": {}}}},
-        }))
-    };
-    let mut left = fields();
-    left.keep(Mask::Without(&["spec", "metadata.labels"]));
+fn masks_exclude_subtrees_of_a_field_set() {
+    let mut left = set(json!({
+        "f:metadata": {"f:labels": {".": {}, "f:a": {}}, "f:annotations": {}},
+        "f:spec": {"f:containers": {"k:{\"name\":\"c\"}": {".": {}, "f:image": {}}}},
+    }));
+    left.keep(Mask::without(&["spec", "metadata.labels"]));
     assert_eq!(left.into_value(), json!({"f:metadata": {"f:annotations": {}}}));
-    let mut left = fields();
-    left.keep(Mask::Only(&["spec.containers.*.resources"]));
-    let resources = json!({".": {}, "f:resources": {"f:limits": {}}});
-    let expected = json!({"f:spec": {"f:containers": {"k:{\"name\":\"c\"}": resources}}});
-    assert_eq!(left.into_value(), expected);
 }
 
 #[test]
