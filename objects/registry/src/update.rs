@@ -15,7 +15,7 @@ use super::request::{Input, RequestContext, Target, VerbResponse};
 use super::served_resource::ServedResource;
 use super::state::{Attempt, Current, PendingWrite};
 use super::write::{ObjectSource, UpdatePart, WriteSlot, WriteSpec, WrittenObject};
-use super::{Registry, object, prepare, strict};
+use super::{Registry, errors, object, prepare, strict};
 
 impl Registry {
     pub(crate) async fn update_object(
@@ -116,7 +116,7 @@ pub(super) fn enforce_preconditions(
         return prepare::check_namespace(resource, &target.namespace, new);
     }
     if !object::text(new, "uid").is_empty() {
-        return Err(uid_conflict(resource, target, object::text(new, "uid"), ""));
+        return Err(uid_conflict(target, object::text(new, "uid"), ""));
     }
     if resource.custom.as_ref().is_some_and(|rules| rules.is_terminating) {
         let message = super::parents::DEFINITION_TERMINATING;
@@ -174,24 +174,14 @@ pub fn check_uid(target: &Target, uid: &str, current: Option<&Current>) -> Resul
     if uid.is_empty() || current.is_none() || uid == stored_uid {
         return Ok(());
     }
-    Err(uid_conflict(&target.resource, target, uid, stored_uid))
+    Err(uid_conflict(target, uid, stored_uid))
 }
 
-/// Builds the conflict error for a UID mismatch. Compat: the message is kube-apiserver's, which
-/// exposes details of its storage layer.
-fn uid_conflict(
-    resource: &ServedResource,
-    target: &Target,
-    expected_uid: &str,
-    stored_uid: &str,
-) -> Status {
-    let key = resource.key(&target.namespace, &target.name);
-    let reason = format!(
-        "StorageError: invalid object, Code: 4, Key: /registry{key}, ResourceVersion: 0, \
-         AdditionalErrorMsg: Precondition failed: UID in precondition: {expected_uid}, UID in \
-         object meta: {stored_uid}"
+fn uid_conflict(target: &Target, expected: &str, stored: &str) -> Status {
+    let detail = format!(
+        "Precondition failed: UID in precondition: {expected}, UID in object meta: {stored}"
     );
-    Status::conflict(resource.group(), resource.plural(), &target.name, &reason)
+    errors::storage_conflict(target, &detail)
 }
 
 fn check_version(
