@@ -45,6 +45,10 @@ impl Registry {
 
         let decode = || {
             let mut new = self.convert_and_default(context, spec, build(current.as_deref())?)?;
+            // Order: the old object has `3` for `3.0`, which must not count as a change.
+            if old.is_some() && resource.custom.is_some() {
+                object::convert_whole_floats(&mut new);
+            }
             self.track_managed_fields(spec, &mut new, old);
             Ok::<_, Status>(new)
         };
