@@ -20,6 +20,9 @@ use super::served_resource::ServedResource;
 use super::state::{Attempt, Current, PendingWrite};
 use super::{Registry, object};
 
+/// Marks the audit event of a request to delete an object that cannot be read.
+const UNSAFE_DELETE_ANNOTATION: &str = "apiserver.k8s.io/unsafe-delete-ignore-read-error";
+
 /// The state of a deletion in progress.
 struct PendingDeletion<'a> {
     context: &'a RequestContext,
@@ -40,6 +43,11 @@ impl Registry {
         target: &Target,
         options: &DeleteOptions,
     ) -> Result<VerbResponse, Status> {
+        if let Some(annotations) =
+            context.annotations.as_ref().filter(|_| options.ignore_read_errors)
+        {
+            annotations.add(UNSAFE_DELETE_ANNOTATION.to_owned(), String::new());
+        }
         match self.delete_readable(context, target, options, None).await {
             Err(failure) if failure.reason == Reason::InternalError => {
                 Box::pin(self.delete_unreadable(context, target, options)).await?.ok_or(failure)

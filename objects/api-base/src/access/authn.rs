@@ -44,7 +44,12 @@ pub struct TokenOwner {
     pub user: User,
     /// The requested audiences that the token is valid for.
     pub audiences: Vec<String>,
+    /// Set if the token is of a kind that operators want to retire.
+    pub annotation: Option<TokenAnnotation>,
 }
+
+/// The key and the value of an audit annotation about a token.
+pub type TokenAnnotation = (&'static str, String);
 
 /// An authenticator for one type of bearer token.
 #[async_trait]
@@ -117,14 +122,15 @@ impl Authenticator {
         Authenticator { checks, audiences, ..self }
     }
 
-    /// Authenticates a request. *Errors*: all credentials of the request are invalid, or a required
-    /// credential is missing.
+    /// Authenticates a request. Returns its user, and the audit annotation about its token.
+    ///
+    /// *Errors*: all credentials of the request are invalid, or a required credential is missing.
     pub async fn user(
         &self,
         certificates: &ClientCertificates,
         headers: &HeaderMap,
         path: &str,
-    ) -> Result<User, BadCredential> {
+    ) -> Result<(User, Option<TokenAnnotation>), BadCredential> {
         let verdict = certificates.verify(self.client_cas.current(), UnixTime::now());
         let mut is_invalid = verdict.user.is_err();
         if let (Some(proxy), Some(names)) = (&verdict.proxy_name, &self.request_headers)
@@ -133,20 +139,23 @@ impl Authenticator {
             if !names.allowed_names.is_empty() && !names.allowed_names.contains(proxy) {
                 is_invalid = true;
             } else if let Some(user) = names.user(headers).map_err(|_| BadCredential)? {
-                return Ok(user);
+                return Ok((user, None));
             }
         }
         if let Ok(Some(user)) = &verdict.user {
-            return Ok(user.clone());
+            return Ok((user.clone(), None));
         }
         let authorization = headers::first(headers, "authorization").map_err(|_| BadCredential)?;
         match bearer_token(authorization) {
-            Some(token) => self.token(token, &[]).await.map(|owner| owner.user).map_err(|fault| {
-                tracing::debug!(fault = fault.to_string(), "rejected a bearer token");
-                BadCredential
-            }),
+            Some(token) => match self.token(token, &[]).await {
+                Ok(owner) => Ok((owner.user, owner.annotation)),
+                Err(fault) => {
+                    tracing::debug!(fault = fault.to_string(), "rejected a bearer token");
+                    Err(BadCredential)
+                }
+            },
             None if is_invalid || !self.accepts_anonymous(path) => Err(BadCredential),
-            None => Ok(User::anonymous()),
+            None => Ok((User::anonymous(), None)),
         }
     }
 
@@ -165,7 +174,8 @@ impl Authenticator {
         if let Some(user) = self.tokens.user(token)
             && (!accepted.is_empty() || audiences.is_empty())
         {
-            return Ok(TokenOwner { user: user.clone().authenticated(), audiences: accepted });
+            let user = user.clone().authenticated();
+            return Ok(TokenOwner { user, audiences: accepted, annotation: None });
         }
         let mut invalid = InvalidToken::Unknown;
         for check in &self.checks {

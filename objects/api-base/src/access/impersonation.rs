@@ -60,19 +60,28 @@ pub fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
     Err(Status::bad_request(format!("requested {formatted} without impersonating a user name")))
 }
 
-/// Authorizes the impersonation and returns the user that the request runs as. *Errors*: 403.
+/// An impersonation that the authorizers allow.
+#[derive(Debug)]
+pub struct Impersonation {
+    /// The user that the request runs as.
+    pub user: User,
+    /// The verb of the restricted mode that allows it, or `None` for the verb `impersonate`.
+    pub constraint: Option<String>,
+}
+
+/// Authorizes an impersonation. *Errors*: 403.
 pub async fn impersonate(
     authorizers: &Authorizers,
     attributes: &Attributes,
     wanted: User,
-) -> Result<User, Status> {
+) -> Result<Impersonation, Status> {
     let mut rejection = None;
     for mode in Mode::ALL {
         if !mode.applies_to(&wanted, &attributes.user) {
             continue;
         }
         match mode.check(authorizers, attributes, &wanted).await {
-            Ok(user) => return Ok(user),
+            Ok(user) => return Ok(Impersonation { user, constraint: mode.constraint() }),
             Err(status) => rejection = rejection.or(Some(status)),
         }
     }
@@ -110,6 +119,11 @@ impl Mode {
         }
     }
 
+    /// Returns the verb with which a restricted mode authorizes the identity.
+    fn constraint(self) -> Option<String> {
+        (self != Mode::Unrestricted).then(|| format!("impersonate:{}", self.name()))
+    }
+
     /// Returns whether this mode applies to the impersonation of `requested_user` by `requester`.
     fn applies_to(self, wanted: &User, requester: &User) -> bool {
         let has_only_name =
@@ -141,16 +155,14 @@ impl Mode {
         wanted: &User,
     ) -> Result<User, Status> {
         let requester = &*attributes.user;
-        if self == Mode::Unrestricted {
-            return ImpersonationRights { authorizers, requester, verb: "impersonate", mode: self }
-                .check(wanted)
-                .await;
+        let constraint = self.constraint();
+        if constraint.is_some() {
+            let action = attributes.action();
+            let verb = format!("impersonate-on:{}:{}", self.name(), action.verb);
+            authorizers.require(&Action { verb: &verb, ..action }, attributes.details()).await?;
         }
-        let action = attributes.action();
-        let verb = format!("impersonate-on:{}:{}", self.name(), action.verb);
-        authorizers.require(&Action { verb: &verb, ..action }, attributes.details()).await?;
-        let verb = format!("impersonate:{}", self.name());
-        ImpersonationRights { authorizers, requester, verb: &verb, mode: self }.check(wanted).await
+        let verb = constraint.as_deref().unwrap_or("impersonate");
+        ImpersonationRights { authorizers, requester, verb, mode: self }.check(wanted).await
     }
 }
 
@@ -414,7 +426,7 @@ mod tests {
         let wanted = User { name: name.to_owned(), groups, ..User::default() };
         futures::FutureExt::now_or_never(impersonate(&authorizers, &attributes, wanted))
             .expect("no authorizer waits")
-            .map(|user| user.groups)
+            .map(|it| it.user.groups)
             .map_err(|it| it.message)
     }
 

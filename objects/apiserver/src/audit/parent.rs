@@ -39,7 +39,7 @@ impl ParentRequest {
         let mut record = self.log.begin(&head, &subject)?;
         record.annotations().add(PARENT_ID.to_owned(), truncate_header(&self.id));
         if !Arc::ptr_eq(user, &self.user) {
-            record.set_impersonated_user(user);
+            record.set_impersonated_user(user, None);
         }
         Some(record)
     }

@@ -56,7 +56,8 @@ pub(crate) struct Record {
     scope: Scope,
     /// The request's fields that are repeated in every event.
     request: Map<String, Value>,
-    impersonated: Value,
+    /// The fields about an impersonation, which the first event lacks.
+    impersonation: Value,
     object: Value,
     annotations: Annotations,
     received: Timestamp,
@@ -73,8 +74,15 @@ const BEGIN: &[u8] = br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1""#;
 const STATUS_BEGIN: &[u8] = br#"{"kind":"Status""#;
 
 /// The request fields of an event, in output order.
-const REQUEST_FIELDS: [&str; 6] =
-    ["requestURI", "verb", "user", "impersonatedUser", "sourceIPs", "userAgent"];
+const REQUEST_FIELDS: [&str; 7] = [
+    "requestURI",
+    "verb",
+    "user",
+    "impersonatedUser",
+    "authenticationMetadata",
+    "sourceIPs",
+    "userAgent",
+];
 
 impl AuditLog {
     /// Starts the audit record of a request. Returns `None` if the policy does not record the
@@ -120,7 +128,7 @@ impl AuditLog {
             log: Arc::clone(self),
             scope,
             request,
-            impersonated: Value::Null,
+            impersonation: Value::Null,
             object,
             annotations,
             received: Timestamp::now(),
@@ -166,9 +174,13 @@ pub(crate) struct AuditedResponse {
 }
 
 impl Record {
-    /// Records the impersonated user.
-    pub(crate) fn set_impersonated_user(&mut self, user: &User) {
-        self.impersonated = user.to_json();
+    /// Records the impersonated user, and the verb that allowed a constrained impersonation.
+    pub(crate) fn set_impersonated_user(&mut self, user: &User, constraint: Option<&str>) {
+        self.impersonation["impersonatedUser"] = user.to_json();
+        if let Some(constraint) = constraint {
+            self.impersonation["authenticationMetadata"] =
+                json!({"impersonationConstraint": constraint});
+        }
     }
 
     /// Records the authorizer's decision and reason.
@@ -257,9 +269,7 @@ impl Record {
         for name in REQUEST_FIELDS {
             match self.request.get(name) {
                 Some(value) => line.add(name, value),
-                None if name == "impersonatedUser" && response.is_some() => {
-                    line.add(name, &self.impersonated);
-                }
+                None if response.is_some() => line.add(name, &self.impersonation[name]),
                 None => {}
             }
         }

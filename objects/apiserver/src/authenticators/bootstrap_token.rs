@@ -47,7 +47,7 @@ impl TokenCheck for BootstrapTokenCheck {
             .await?;
         let now = self.registry.seams().clock.now();
         let user = found.and_then(|found| owner(&found.value, id, secret, now));
-        Ok(user.map(|user| TokenOwner { user, audiences: accepted_audiences }))
+        Ok(user.map(|user| TokenOwner { user, audiences: accepted_audiences, annotation: None }))
     }
 }
 

@@ -16,7 +16,7 @@ use schema::Value;
 use serde_json::json;
 
 use super::error::{AccountTokenError, LegacyTokenError};
-use super::service_account::{account_user, find, shared_audiences};
+use super::service_account::{account_user, describe_for_audit, find, shared_audiences};
 
 /// The issuer of all legacy tokens, in every cluster.
 const ISSUER: &str = "kubernetes/serviceaccount";
@@ -79,12 +79,13 @@ impl TokenCheck for LegacyTokenCheck {
         };
         let claims = self.issuer.verify(&read)?;
         let audiences = shared_audiences(&self.issuer, claims, audiences)?;
+        let annotation = describe_for_audit(claims, self.registry.seams().clock.now().as_second());
         let claims = LegacyClaims::read(claims)?;
         if self.issuer.options().lookup {
             self.check_secret(token, &claims).await?;
         }
         let user = account_user(claims.namespace, claims.account, claims.uid);
-        Ok(Some(TokenOwner { user, audiences }))
+        Ok(Some(TokenOwner { user, audiences, annotation }))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
+use api_base::access::authn::{TokenAnnotation, TokenCheck, TokenOwner, TokenRejection};
 use api_base::access::issuer::Issuer;
 use api_base::access::user::{CREDENTIAL_ID, SERVICE_ACCOUNT, User, service_account_groups};
 use async_trait::async_trait;
@@ -45,7 +45,7 @@ impl TokenCheck for AccountTokenCheck {
         let now = self.registry.seams().clock.now().as_second();
         check_times(claims, now)?;
         let user = self.user(claims, now).await?;
-        Ok(Some(TokenOwner { user, audiences }))
+        Ok(Some(TokenOwner { user, audiences, annotation: describe_for_audit(claims, now) }))
     }
 }
 
@@ -166,6 +166,18 @@ pub(super) fn shared_audiences(
     Err(AccountTokenError::Audiences { given, wanted: requested.to_vec() })
 }
 
+/// Returns the audit annotation for a token without an audience, or for a pod's token that is valid
+/// only because its lifetime was extended.
+pub(super) fn describe_for_audit(claims: &Value, now: i64) -> Option<TokenAnnotation> {
+    let subject = claims["sub"].as_str().unwrap_or_default();
+    if claims["aud"].is_null() {
+        return Some(("authentication.k8s.io/legacy-token", subject.to_owned()));
+    }
+    let end = claims["kubernetes.io"]["warnafter"].as_i64().filter(|end| (1..now).contains(end))?;
+    let text = format!("subject: {subject}, seconds after warning threshold: {}", now - end);
+    Some(("authentication.k8s.io/stale-token", text))
+}
+
 fn check_times(claims: &Value, now: i64) -> Result<(), AccountTokenError> {
     // Compat: a timestamp may have fractional seconds.
     let time = |claim: &'static str| match claims[claim].as_f64() {
@@ -233,6 +245,17 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_token_is_audited_as_stale_after_its_requested_lifetime() {
+        let claims = json!({"sub": "robot", "aud": ["api"], "kubernetes.io": {"warnafter": 100}});
+        assert_eq!(describe_for_audit(&claims, 100), None);
+        let text = "subject: robot, seconds after warning threshold: 7".to_owned();
+        assert_eq!(
+            describe_for_audit(&claims, 107),
+            Some(("authentication.k8s.io/stale-token", text))
+        );
+    }
 
     #[test]
     fn token_times_tolerate_one_minute_of_clock_skew() {

@@ -92,6 +92,6 @@ impl TokenCheck for TokenWebhook {
             return Err("the webhook returned no user name".into());
         }
         let user = User { name, uid, groups, extra: extra.into_iter().collect() };
-        Ok(Some(TokenOwner { user, audiences }))
+        Ok(Some(TokenOwner { user, audiences, annotation: None }))
     }
 }

@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use api_base::access::authn::TokenAnnotation;
 use api_base::access::client_certificate::ClientCertificates;
 use api_base::access::impersonation;
 use api_base::access::path::{self, Path};
@@ -156,7 +157,10 @@ impl ApiState {
         let form = request_info::error_form(&head.headers, None);
         let status = match websocket::move_token(&mut head.headers) {
             Ok(()) => match self.identify(head, presented).await {
-                Ok(user) => return Ok(user),
+                Ok((user, annotation)) => {
+                    notes.token_annotation = annotation;
+                    return Ok(user);
+                }
                 Err(_) => Status::unauthorized(),
             },
             Err(status) => status,
@@ -188,6 +192,9 @@ impl ApiState {
         info.audit_parent = auditing::describe_parent(log, info, &notes.id);
         let Some(record) = &notes.record else { return Ok(()) };
         info.annotations = Some(record.annotations());
+        if let Some((key, text)) = notes.token_annotation.take() {
+            record.annotations().add(key.to_owned(), text);
+        }
         if record.log_received().await {
             return Ok(());
         }
@@ -205,12 +212,16 @@ impl ApiState {
             self.authorizers.check_anonymous_access(&info.attributes)?;
             if let Some(wanted) = impersonation::requested_user(&info.headers)? {
                 self.authorizers.ready().await?;
-                let user = impersonation::impersonate(&self.authorizers, &info.attributes, wanted);
-                let user = Arc::new(Box::pin(user).await?);
+                let check = impersonation::impersonate(&self.authorizers, &info.attributes, wanted);
+                let allowed = Box::pin(check).await?;
+                let user = Arc::new(allowed.user);
                 WriteProgress::set_author(|| {
                     format!("{} as {}", info.attributes.user.name, user.name)
                 });
-                (info.attributes.user, notes.is_impersonated) = (user, true);
+                if let Some(record) = &mut notes.record {
+                    record.set_impersonated_user(&user, allowed.constraint.as_deref());
+                }
+                info.attributes.user = user;
             }
             WriteProgress::set_author(|| info.attributes.user.name.clone());
             Ok::<(), Status>(())
@@ -246,9 +257,6 @@ impl ApiState {
         notes: &mut RequestNotes,
     ) -> Result<(), Rejection> {
         if let Some(record) = &mut notes.record {
-            if notes.is_impersonated {
-                record.set_impersonated_user(&info.attributes.user);
-            }
             record.set_decision(decision.is_ok(), reason);
         }
         notes.class = self.seats.classify(info);
@@ -350,8 +358,8 @@ struct RequestNotes {
     labels: Labels,
     load: Option<RequestLoad>,
     record: Option<Record>,
+    token_annotation: Option<TokenAnnotation>,
     class: Option<Arc<RequestClass>>,
-    is_impersonated: bool,
     /// Whether the concurrency limits rejected the request.
     is_dropped: bool,
 }

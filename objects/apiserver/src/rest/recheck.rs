@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::task::Context;
 use std::time::Duration;
 
-use api_base::access::authn::BadCredential;
+use api_base::access::authn::{BadCredential, TokenAnnotation};
 use api_base::access::client_certificate::{ClientCaFiles, ClientCas, ClientCertificates};
 use api_base::access::headers;
 use api_base::access::issuer::Issuer;
@@ -83,7 +83,7 @@ impl ApiState {
         &self,
         head: &Parts,
         presented: &ClientCertificates,
-    ) -> Result<User, BadCredential> {
+    ) -> Result<(User, Option<TokenAnnotation>), BadCredential> {
         let authentication = self.authenticator.user(presented, &head.headers, head.uri.path());
         let Some(RequestRecheck { connection, credential }) = head.extensions.get() else {
             return authentication.await;
@@ -97,7 +97,7 @@ impl ApiState {
         if let Some((token_id, _)) = bearer.and_then(split_token) {
             log_join_token(head, token_id, outcome.is_ok());
         }
-        let user = outcome?;
+        let (user, annotation) = outcome?;
         if self.is_revoked(&user) {
             return Err(BadCredential);
         }
@@ -108,7 +108,7 @@ impl ApiState {
             token_keys: Mutex::default(),
         });
         *connection.latest.lock() = Arc::clone(credential);
-        Ok(user)
+        Ok((user, annotation))
     }
 
     /// Returns whether the credential that a user's extra values describe is revoked.

@@ -110,6 +110,6 @@ impl TokenCheck for OidcTokenCheck {
         // The audience in the token is the provider's client, which stands for this server.
         let own = audiences.iter().filter(|audience| self.own_audiences.contains(audience));
         let audiences: Vec<String> = own.cloned().collect();
-        Ok((!audiences.is_empty()).then_some(TokenOwner { user, audiences }))
+        Ok((!audiences.is_empty()).then_some(TokenOwner { user, audiences, annotation: None }))
     }
 }

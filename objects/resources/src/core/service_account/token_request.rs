@@ -17,6 +17,8 @@ use serde_json::{Map, json};
 
 const GROUP: &str = "authentication.k8s.io";
 const KIND: &str = "TokenRequest";
+/// The audit annotation that links this request to the requests that use the token.
+const ISSUED_ID: &str = "authentication.kubernetes.io/issued-credential-id";
 /// The default lifetime of a token, in seconds.
 const SECONDS: i64 = 3600;
 const SECONDS_MIN: i64 = 600;
@@ -32,7 +34,7 @@ pub(super) async fn create(
     registry: &Registry,
     creation: Creation<'_>,
 ) -> Result<VerbResponse, Status> {
-    let Creation { target, input, options, .. } = creation;
+    let Creation { context, target, input, options } = creation;
     let Some(issuer) = registry.issuer() else {
         return Err(registry.not_implemented(target, "token"));
     };
@@ -55,8 +57,12 @@ pub(super) async fn create(
         warnings.push(text);
         wanted.seconds = most;
     }
-    let claims = claims(issuer, target, &uid, &bound, &wanted, now, registry.seams().uid());
+    let id = registry.seams().uid();
+    let claims = claims(issuer, target, &uid, &bound, &wanted, now, id.clone());
     let token = issuer.sign(&claims).map_err(Status::internal)?;
+    if let Some(annotations) = &context.annotations {
+        annotations.add(ISSUED_ID.to_owned(), format!("JTI={id}"));
+    }
     request["spec"]["audiences"] = wanted.audiences.into();
     request["spec"]["expirationSeconds"] = wanted.seconds.into();
     let end = Timestamp::from_second(now.as_second() + wanted.seconds).map_err(Status::internal)?;
