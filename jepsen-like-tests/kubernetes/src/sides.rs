@@ -284,6 +284,9 @@ pub fn start_api(
     // Remove overridden defaults, because the values of a repeated list flag would accumulate.
     let name = |flag: &str| flag.split('=').next().unwrap_or_default().to_owned();
     arguments.retain(|own| flags.iter().all(|flag| name(flag) != name(own)));
+    if flags.iter().any(|flag| name(flag) == "--authorization-config") {
+        arguments.retain(|own| name(own) != "--authorization-mode");
+    }
     arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
     let program = match api {
         Api::Upstream => programs.peer("kube-apiserver"),

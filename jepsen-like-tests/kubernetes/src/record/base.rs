@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::changes::changed;
 use super::responses::body;
-use super::user::{ImpersonatedUser, JSON};
+use super::user::{CaseUser, JSON};
 use crate::client::{ApiHttpResponse, Client};
 use crate::pause;
 
@@ -82,7 +82,7 @@ impl Base {
     /// Applies changes to the stored object, including its status.
     pub(super) async fn give(&mut self, client: &Client, changes: &str) -> Result<()> {
         for part in ["", "/status"] {
-            let response = self.update(client, &ImpersonatedUser::default(), part, changes).await?;
+            let response = self.update(client, &CaseUser::default(), part, changes).await?;
             if response.status == 404 && !part.is_empty() {
                 break;
             }
@@ -97,7 +97,7 @@ impl Base {
     async fn update(
         &mut self,
         client: &Client,
-        user: &ImpersonatedUser,
+        user: &CaseUser,
         suffix: &str,
         changes: &str,
     ) -> Result<ApiHttpResponse> {
@@ -119,7 +119,7 @@ impl Base {
     pub(super) async fn send_case(
         &mut self,
         client: &Client,
-        user: &ImpersonatedUser,
+        user: &CaseUser,
         verb: &str,
         changes: &str,
     ) -> Result<ApiHttpResponse> {
@@ -192,5 +192,5 @@ pub(super) async fn send_json(
     object: Option<&Value>,
 ) -> Result<ApiHttpResponse> {
     let text = object.map(Value::to_string).unwrap_or_default();
-    ImpersonatedUser::default().send(client, method, path, JSON, text).await
+    CaseUser::default().send(client, method, path, JSON, text).await
 }

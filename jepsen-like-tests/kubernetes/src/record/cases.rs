@@ -8,28 +8,30 @@
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::RecordingMode;
 use super::base::{Base, send_json};
-use super::changes::value_at;
+use super::changes::{changed, value_at};
+use super::fixtures::CaseFixtures;
 use super::responses::{ComparedPart, body, compare, format_response};
-use super::user::{ImpersonatedUser, JSON};
-use crate::client::{ApiHttpResponse, Client};
+use super::server::CaseServer;
+use super::user::{CaseUser, JSON};
+use crate::client::ApiHttpResponse;
 use crate::pause::pause;
-use crate::sides::Side;
-use crate::webhook_server::{Reply, WebhookIdentity, WebhookServer};
+use crate::webhook_server::Reply;
 
 /// How long a recording pauses at `settle`. kube-apiserver reloads its policies once a second.
 const SETTLE_PAUSE: Duration = Duration::from_millis(2500);
 /// How long after `settle` a comparison repeats the cases that differ.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 const ACCESS_REVIEWS: &str = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+const SELF_REVIEWS: &str = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 
 /// The result of sending the cases of a file.
 #[derive(Debug, Default)]
@@ -53,11 +55,12 @@ pub(super) struct SentCase {
 ///
 /// *Errors*: the file is malformed, or a request cannot be sent.
 pub(super) async fn send_cases(
-    side: &Side,
+    server: &mut CaseServer<'_>,
+    fixtures: CaseFixtures,
     text: &str,
     mode: RecordingMode,
 ) -> Result<RecordedFile> {
-    let mut sender = CaseSender::new(side).await?;
+    let mut sender = CaseSender::new(server, fixtures, mode);
     let mut recorded = RecordedFile::default();
     let mut is_known_difference = false;
     let mut settled_at = Instant::now();
@@ -65,9 +68,10 @@ pub(super) async fn send_cases(
     while let Some((line, number)) = lines.next() {
         writeln!(recorded.text, "{line}")?;
         let name = || format!("line {number}: {line}");
-        let expanded = sender.expand(line);
+        let expanded = sender.fixtures.expand(line);
         match split_word(&expanded) {
-            ("" | "flags" | "file", _) => {}
+            ("" | "flags" | "file" | "issuer", _) => {}
+            ("restart", flags) => sender.server.restart(flags).await.with_context(name)?,
             ("#", comment) => is_known_difference = comment.starts_with("differs:"),
             ("settle", _) if mode == RecordingMode::Record => pause(SETTLE_PAUSE).await,
             ("settle", _) => settled_at = Instant::now() + SETTLE_TIMEOUT,
@@ -108,41 +112,30 @@ pub(super) async fn send_cases(
 }
 
 /// The settings that the lines of a file have made so far.
-struct CaseSender<'a> {
-    client: &'a Client,
-    working_directory: &'a Path,
-    webhook: WebhookServer,
-    user: ImpersonatedUser,
+struct CaseSender<'a, 'p> {
+    server: &'a mut CaseServer<'p>,
+    fixtures: CaseFixtures,
+    mode: RecordingMode,
+    user: CaseUser,
     namespace: String,
     base: Option<Base>,
+    /// A file's name and a document: a key and claims, or a configuration file and its content.
+    template: (String, Value),
     collection_paths: HashMap<String, String>,
-    variables: HashMap<String, String>,
 }
 
-impl<'a> CaseSender<'a> {
-    async fn new(side: &'a Side) -> Result<Self> {
-        let identity = WebhookIdentity::generate();
-        let webhook = WebhookServer::start(&identity).await?;
-        let variables = HashMap::from([
-            ("webhook".to_owned(), webhook.url()),
-            ("ca".to_owned(), identity.ca_bundle),
-        ]);
-        Ok(Self {
-            client: &side.client,
-            working_directory: &side.folder,
-            webhook,
-            user: ImpersonatedUser::default(),
+impl<'a, 'p> CaseSender<'a, 'p> {
+    fn new(server: &'a mut CaseServer<'p>, fixtures: CaseFixtures, mode: RecordingMode) -> Self {
+        Self {
+            server,
+            fixtures,
+            mode,
+            user: CaseUser::default(),
             namespace: "default".to_owned(),
             base: None,
+            template: Default::default(),
             collection_paths: HashMap::new(),
-            variables,
-        })
-    }
-
-    fn expand(&self, line: &str) -> String {
-        self.variables.iter().fold(line.to_owned(), |line, (name, value)| {
-            line.replace(&format!("${{{name}}}"), value)
-        })
+        }
     }
 
     fn absolute_path(&self, path: &str) -> String {
@@ -155,22 +148,23 @@ impl<'a> CaseSender<'a> {
 
     async fn set_base(&mut self, kind: &str, object: &str) -> Result<()> {
         self.remove_base().await?;
-        let object = self.expand(object);
-        let base = Base::read(self.client, &mut self.collection_paths, kind, &object).await?;
+        let object = self.fixtures.expand(object);
+        let base =
+            Base::read(&self.server.side.client, &mut self.collection_paths, kind, &object).await?;
         self.base.insert(base).set_namespace(&self.namespace);
         Ok(())
     }
 
     async fn remove_base(&mut self) -> Result<()> {
         match self.base.take() {
-            Some(base) => base.remove(self.client).await,
+            Some(base) => base.remove(&self.server.side.client).await,
             None => Ok(()),
         }
     }
 
     /// Runs a line that has no recorded response. Returns false if the line is a case.
     async fn run_setup(&mut self, word: &str, rest: &str) -> Result<bool> {
-        let client = self.client;
+        let client = &self.server.side.client;
         match word {
             "keep" => _ = self.base.take().context("no base")?.stored(client).await?,
             "given" => self.base.as_mut().context("no base")?.give(client, rest).await?,
@@ -182,7 +176,18 @@ impl<'a> CaseSender<'a> {
                     base.add(client, &changes.replace('#', &index.to_string())).await?;
                 }
             }
-            "as" => self.user = ImpersonatedUser::parse(rest)?,
+            "as" => self.user = CaseUser::parse(rest)?,
+            "with" => self.user = self.read_credentials(rest)?,
+            "template" => {
+                let (file, document) = split_word(rest);
+                self.template = (file.to_owned(), serde_json::from_str(document)?);
+            }
+            "sign" => _ = self.sign(rest)?,
+            "serve" => {
+                let (path, rest) = split_word(rest);
+                let (code, body) = split_word(rest);
+                self.fixtures.serve(path, code.parse()?, body.to_owned());
+            }
             "namespace" => {
                 let object = json!({"metadata": {"name": rest}});
                 let status =
@@ -193,30 +198,73 @@ impl<'a> CaseSender<'a> {
                     base.set_namespace(rest);
                 }
             }
-            "let" => {
-                let (name, rest) = split_word(rest);
-                let (field, path) = split_word(rest);
-                let object =
-                    body(&send_json(client, "GET", &self.absolute_path(path), None).await?)?;
-                let value = value_at(&object, field)?;
-                ensure!(!value.is_null(), "{object} has no {field}");
-                let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-                self.variables.insert(name.to_owned(), text);
-            }
+            "let" => self.set_variable(rest).await?,
             "write" => {
                 let (name, content) = split_word(rest);
                 // The server must never read half of the file.
-                let draft = self.working_directory.join("draft");
+                let draft = self.server.path("draft");
                 std::fs::write(&draft, content)?;
-                std::fs::rename(draft, self.working_directory.join(name))?;
+                std::fs::rename(draft, self.server.path(name))?;
             }
             "reply" => {
                 let (path, response) = split_word(rest);
-                self.webhook.set_reply(path, Reply::Response(serde_json::from_str(response)?));
+                self.fixtures
+                    .webhook
+                    .set_reply(path, Reply::Response(serde_json::from_str(response)?));
             }
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    async fn set_variable(&mut self, line: &str) -> Result<()> {
+        let (name, rest) = split_word(line);
+        let (field, rest) = split_word(rest);
+        let (path, sent) = split_word(rest);
+        let method = if sent.is_empty() { "GET" } else { "POST" };
+        let path = self.absolute_path(path);
+        let client = &self.server.side.client;
+        let object =
+            body(&CaseUser::default().send(client, method, &path, JSON, sent.to_owned()).await?)?;
+        let value = value_at(&object, field)?;
+        ensure!(!value.is_null(), "{object} has no {field}");
+        self.fixtures.set(name, value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        Ok(())
+    }
+
+    fn read_credentials(&mut self, line: &str) -> Result<CaseUser> {
+        CaseUser::with_credentials(line, self.server.side.port, &mut self.fixtures)
+    }
+
+    fn sign(&mut self, changes: &str) -> Result<String> {
+        let (key_file, claims) = &self.template;
+        self.fixtures.sign(&self.server.path(key_file), &changed(claims, changes)?)
+    }
+
+    async fn review_self(&mut self, credentials: &str) -> Result<ApiHttpResponse> {
+        let user = self.read_credentials(credentials)?;
+        user.send(&self.server.side.client, "POST", SELF_REVIEWS, JSON, "{}".to_owned()).await
+    }
+
+    /// Returns the last line of a log as if it were the body of a response.
+    fn read_last_line(&self, name: &str) -> Result<ApiHttpResponse> {
+        let log = std::fs::read_to_string(self.server.path(name)).unwrap_or_default();
+        let body = log.lines().last().unwrap_or_default().to_owned().into();
+        Ok(ApiHttpResponse { status: http::StatusCode::OK, headers: http::HeaderMap::new(), body })
+    }
+
+    async fn try_start(&self, line: &str) -> Result<String> {
+        let (flags, changes) = line.split_once(" ; ").unwrap_or((line, ""));
+        let (file, content) = &self.template;
+        if !file.is_empty() {
+            std::fs::write(self.server.path(file), changed(content, changes)?.to_string())?;
+        }
+        let (outcome, log) = self.server.try_flags(flags).await?;
+        // The author must see that kube-apiserver rejects the start for the intended reason.
+        if self.mode == RecordingMode::Record {
+            println!("{line}\n  {outcome}: {}", log.lines().last().unwrap_or_default());
+        }
+        Ok(outcome.to_owned())
     }
 
     /// Sends a case. Returns the lines of its response, and whether it may have changed an object.
@@ -224,7 +272,9 @@ impl<'a> CaseSender<'a> {
         let (request, part) = match line.rsplit_once(" => ") {
             Some((request, fields)) => (request, ComparedPart::Fields(fields)),
             None if line.starts_with("show") => (line, ComparedPart::Object),
-            None if line.starts_with("can ") => (line, ComparedPart::Fields("status")),
+            None if matches!(split_word(line).0, "can" | "whoami" | "login" | "review") => {
+                (line, ComparedPart::Fields("status"))
+            }
             None => (line, ComparedPart::Nothing),
         };
         let mut has_written = false;
@@ -237,11 +287,30 @@ impl<'a> CaseSender<'a> {
             }
             ("can", rest) => {
                 let review = self.user.access_review(rest)?;
-                send_json(self.client, "POST", ACCESS_REVIEWS, Some(&review)).await?
+                send_json(&self.server.side.client, "POST", ACCESS_REVIEWS, Some(&review)).await?
+            }
+            ("whoami", credentials) => self.review_self(credentials).await?,
+            ("login", changes) => {
+                let token = self.sign(changes)?;
+                self.review_self(&format!("Authorization: Bearer {token}")).await?
+            }
+            ("review", changes) => {
+                let review = json!({"spec": {"token": self.sign(changes)?}});
+                send_json(&self.server.side.client, "POST", TOKEN_REVIEWS, Some(&review)).await?
+            }
+            ("logged", name) => self.read_last_line(name)?,
+            ("start", rest) => return Ok((vec![self.try_start(rest).await?], true)),
+            ("received", path) => {
+                let mut requests = self.fixtures.webhook.take_requests();
+                requests.retain(|(target, _)| target.starts_with(path));
+                return Ok((
+                    requests.iter().map(|(_, review)| review["spec"].to_string()).collect(),
+                    true,
+                ));
             }
             (verb, changes) => {
                 let base = self.base.as_mut().context("no base")?;
-                base.send_case(self.client, &self.user, verb, changes).await?
+                base.send_case(&self.server.side.client, &self.user, verb, changes).await?
             }
         };
         let mut lines = format_response(&response, part)?;
@@ -249,8 +318,7 @@ impl<'a> CaseSender<'a> {
             let of_version = format!("warning {} {} is deprecated", base.version, base.kind);
             lines.retain(|line| !line.starts_with(&of_version));
         }
-        let url = self.webhook.url();
-        Ok((lines.iter().map(|line| line.replace(&url, "https://webhook")).collect(), has_written))
+        Ok((lines.iter().map(|line| self.fixtures.normalize(line)).collect(), has_written))
     }
 
     async fn send_request(&self, method: &str, rest: &str) -> Result<ApiHttpResponse> {
@@ -263,7 +331,7 @@ impl<'a> CaseSender<'a> {
             _ => (JSON, rest),
         };
         let path = self.absolute_path(path);
-        self.user.send(self.client, method, &path, content_type, body.to_owned()).await
+        self.user.send(&self.server.side.client, method, &path, content_type, body.to_owned()).await
     }
 }
 

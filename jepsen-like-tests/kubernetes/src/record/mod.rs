@@ -3,19 +3,20 @@
 mod base;
 mod cases;
 mod changes;
+mod fixtures;
 mod responses;
+mod server;
 mod user;
 
-use std::fs::File;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rig::finish;
 
 use self::cases::split_word;
+use self::fixtures::CaseFixtures;
+use self::server::CaseServer;
 use crate::process::Programs;
-use crate::sides::{Api, Side, Store};
 
 /// The folders with the files of cases.
 pub const FOLDERS: [&str; 2] =
@@ -36,25 +37,20 @@ pub enum RecordingMode {
 ///
 /// *Errors*: a file is malformed, or a comparison failed.
 pub async fn run(programs: &Programs, paths: &[PathBuf], mode: RecordingMode) -> Result<()> {
-    let shared_folder = tempfile::tempdir()?;
-    let mut shared_side = None;
+    let mut shared_server = None;
     let (mut passed, mut failed, mut known) = (0, 0, 0);
     for file in paths.iter().map(|path| list_files(path)).collect::<Result<Vec<_>>>()?.concat() {
         let text = std::fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-        let own_folder = tempfile::tempdir()?;
-        let mut own_side = None;
-        let (side, folder) = if text.lines().any(|line| split_word(line).0 == "flags") {
-            (&mut own_side, &own_folder)
-        } else {
-            (&mut shared_side, &shared_folder)
+        let mut fixtures = CaseFixtures::new().await?;
+        let mut own_server = None;
+        let has_flags = text.lines().any(|line| split_word(line).0 == "flags");
+        let server = match if has_flags { &mut own_server } else { &mut shared_server } {
+            Some(server) => server,
+            empty => empty.insert(CaseServer::start(programs, &mut fixtures, &text, mode).await?),
         };
-        let side = match side {
-            Some(side) => side,
-            None => side.insert(start_server(programs, folder.path(), &text, mode).await?),
-        };
-        let recorded = cases::send_cases(side, &text, mode)
+        let recorded = cases::send_cases(server, fixtures, &text, mode)
             .await
-            .with_context(|| format!("{}\n{}", file.display(), side.logs()))?;
+            .with_context(|| format!("{}\n{}", file.display(), server.side.logs()))?;
         if mode == RecordingMode::Record {
             std::fs::write(&file, &recorded.text)?;
         }
@@ -84,36 +80,6 @@ pub async fn run(programs: &Programs, paths: &[PathBuf], mode: RecordingMode) ->
             finish("recorded cases", passed, failed, "engram-kubernetes replay")
         }
     }
-}
-
-/// Starts a server with the `flags` and `file` lines of a file of cases.
-async fn start_server(
-    programs: &Programs,
-    folder: &Path,
-    text: &str,
-    mode: RecordingMode,
-) -> Result<Side> {
-    let working_directory = folder.join("server");
-    std::fs::create_dir_all(&working_directory)?;
-    let mut flags = Vec::new();
-    for line in text.lines() {
-        match split_word(line) {
-            ("flags", rest) => flags.extend(rest.split_whitespace()),
-            ("file", rest) => {
-                let (name, content) = split_word(rest);
-                let path = working_directory.join(name);
-                std::fs::create_dir_all(path.parent().unwrap_or(folder))?;
-                let content = content.replace("${folder}", &working_directory.to_string_lossy());
-                writeln!(File::options().create(true).append(true).open(path)?, "{content}")?;
-            }
-            _ => {}
-        }
-    }
-    let (api, store) = match mode {
-        RecordingMode::Replay => (Api::Engram, Store::Engram),
-        RecordingMode::Record | RecordingMode::Check => (Api::Upstream, Store::Etcd),
-    };
-    Side::start(programs, folder, "server", api, store, &flags).await
 }
 
 /// Returns the path itself if it is a file, and otherwise the folder's files of cases in order.

@@ -6,20 +6,24 @@ use anyhow::{Context, Result, bail};
 use serde_json::{Value, json};
 
 use super::changes::changed;
+use super::fixtures::CaseFixtures;
 use crate::client::{ApiHttpResponse, Client};
 
 pub(super) const JSON: &str = "application/json";
 
-/// The user that requests impersonate. The default is the administrator, without impersonation.
+/// An impersonated user, or a client with its own credentials. The default is the administrator.
 #[derive(Debug, Default)]
-pub(super) struct ImpersonatedUser {
+pub(super) struct CaseUser {
     name: String,
     uid: String,
     groups: Vec<String>,
     extra: BTreeMap<String, Vec<String>>,
+    /// The client that replaces the administrator's.
+    client: Option<Client>,
+    headers: Vec<(String, String)>,
 }
 
-impl ImpersonatedUser {
+impl CaseUser {
     /// Parses the rest of an `as` line.
     pub(super) fn parse(line: &str) -> Result<Self> {
         let mut words = line.split_whitespace();
@@ -36,6 +40,30 @@ impl ImpersonatedUser {
             }
         }
         Ok(user)
+    }
+
+    /// Parses the rest of a `with` line.
+    pub(super) fn with_credentials(
+        line: &str,
+        port: u16,
+        fixtures: &mut CaseFixtures,
+    ) -> Result<Self> {
+        let mut client = Client::new(port, "")?;
+        let mut headers = Vec::new();
+        for part in line.split(" ; ").filter(|part| !part.is_empty()) {
+            if let Some(description) = part.strip_prefix("certificate ") {
+                let pair = fixtures.issue_certificate(description)?;
+                client = Client::with_certificate(
+                    port,
+                    pair.certificate.as_bytes(),
+                    pair.key.as_bytes(),
+                )?;
+            } else {
+                let (name, value) = part.split_once(':').context("a header has no colon")?;
+                headers.push((name.to_owned(), value.trim().to_owned()));
+            }
+        }
+        Ok(Self { client: Some(client), headers, ..Self::default() })
     }
 
     pub(super) async fn send(
@@ -59,7 +87,8 @@ impl ImpersonatedUser {
         for (name, values) in extra_names.iter().zip(self.extra.values()) {
             headers.extend(values.iter().map(|value| (name.as_str(), value.as_str())));
         }
-        client.send(method, path, &headers, body.into()).await
+        headers.extend(self.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        self.client.as_ref().unwrap_or(client).send(method, path, &headers, body.into()).await
     }
 
     /// Returns the SubjectAccessReview for the rest of a `can` line.
