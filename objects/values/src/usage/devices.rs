@@ -1,6 +1,6 @@
 //! Computes the quota usage of a ResourceClaim: the number of devices per class.
 //!
-//! Pods can request the devices of some classes as an extended resource. A claim then also counts
+//! Pods can request the devices of every class as an extended resource. A claim then also counts
 //! under that resource name, minus the amount already charged to the pod for which the claim was
 //! created.
 
@@ -14,27 +14,29 @@ use super::{Amounts, items, text};
 use crate::quantity::Quantity;
 
 const DEVICE_CLASS_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
+/// The start of the quota name for the extended resource that every class provides.
+const IMPLICIT_PREFIX: &str = "requests.deviceclass.resource.kubernetes.io/";
 /// The maximum number of devices in a claim. A request for all devices is charged this number.
 const DEVICES_MAX: u32 = 32;
 const EXTENDED_RESOURCE_CLAIM: &str = "resource.kubernetes.io/extended-resource-claim";
 
-/// The additional quota resource names of each device class that backs an extended resource.
+/// The quota resource name of each device class that names an extended resource, by class name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct DeviceNames(BTreeMap<String, [String; 2]>);
+pub(super) struct DeviceNames(BTreeMap<String, String>);
 
 impl DeviceNames {
     pub(super) fn of(classes: &[Value]) -> Self {
         let names = classes.iter().filter_map(|class| {
-            let name = text(&class["metadata"]["name"]);
-            let explicit = format!("requests.{}", class["spec"]["extendedResourceName"].as_str()?);
-            let implicit = format!("requests.deviceclass.resource.kubernetes.io/{name}");
-            Some((format!("{name}{DEVICE_CLASS_SUFFIX}"), [explicit, implicit]))
+            let resource = class["spec"]["extendedResourceName"].as_str()?;
+            Some((text(&class["metadata"]["name"]).to_owned(), format!("requests.{resource}")))
         });
         Self(names.collect())
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
-        name.ends_with(DEVICE_CLASS_SUFFIX) || self.0.values().flatten().any(|other| other == name)
+        name.ends_with(DEVICE_CLASS_SUFFIX)
+            || name.starts_with(IMPLICIT_PREFIX)
+            || self.0.values().any(|other| other == name)
     }
 
     pub(super) fn usage(&self, claim: &Value) -> Amounts {
@@ -57,9 +59,10 @@ impl DeviceNames {
                 Quantity::parse(&choice["count"].to_string()).unwrap_or_else(|_| Quantity::from(1))
             }
         };
-        let name = format!("{}{DEVICE_CLASS_SUFFIX}", text(&choice["deviceClassName"]));
-        let names = self.0.get(&name).into_iter().flatten().chain([&name]);
-        names.map(|name| (name.clone(), count.clone())).collect()
+        let class = text(&choice["deviceClassName"]);
+        let names = [format!("{class}{DEVICE_CLASS_SUFFIX}"), format!("{IMPLICIT_PREFIX}{class}")];
+        let names = names.into_iter().chain(self.0.get(class).cloned());
+        names.map(|name| (name, count.clone())).collect()
     }
 }
 
