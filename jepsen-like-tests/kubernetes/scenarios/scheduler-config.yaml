@@ -21,7 +21,21 @@ profiles:
   pluginConfig:
   - name: NodeAffinity
     args: {addedAffinity: {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: [{key: fence, operator: Exists}]}]}}}
+- schedulerName: device-packer
+  pluginConfig:
+  - {name: NodeResourcesFit, args: {scoringStrategy: {type: MostAllocated, resources: [{name: a.test/gpu, weight: 1}]}}}
+  - {name: DynamicResources, args: {bindingTimeout: 8s}}
+- schedulerName: device-balancer
+  plugins:
+    score: {disabled: [{name: NodeResourcesFit}]}
+  pluginConfig:
+  - {name: NodeResourcesBalancedAllocation, args: {resources: [{name: cpu, weight: 1}, {name: a.test/gpu, weight: 1}]}}
 extenders:
+- urlPrefix: http://$EXTENDER/seats
+  filterVerb: filter
+  nodeCacheCapable: true
+  ignorable: true
+  managedResources: [{name: a.test/spare, ignoredByScheduler: true}]
 - urlPrefix: http://$EXTENDER/licences
   filterVerb: filter
   prioritizeVerb: prioritize

@@ -40,7 +40,7 @@ pub(crate) struct Extender {
     http_timeout: ConfigDuration,
     node_cache_capable: bool,
     managed_resources: Vec<ManagedResource>,
-    ignorable: bool,
+    pub(crate) ignorable: bool,
     #[serde(skip)]
     client: OnceCell<Client>,
 }

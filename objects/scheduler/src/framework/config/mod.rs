@@ -122,6 +122,8 @@ impl SchedulerFile {
         }
         let binders = self.extenders.iter().filter(|extender| extender.binds()).count();
         require(binders <= 1, "extenders", Rule("only one extender can implement bind"))?;
+        // Compat: ignorable extenders are called last.
+        self.extenders.sort_by_key(|extender| extender.ignorable);
         if self.profiles.is_empty() {
             self.profiles.push(ProfileEntry::default());
         }
