@@ -1,5 +1,7 @@
 //! Turns the devices that were picked for a claim into its `status.allocation`.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm};
 use k8s_openapi::api::resource::v1::{
     AllocationResult, DeviceAllocationConfiguration, DeviceAllocationResult,
@@ -107,8 +109,12 @@ fn add_missing(
 ) {
     for requirement in more.iter().flatten() {
         let all = all.get_or_insert_default();
-        if !all.contains(requirement) {
+        if !all.iter().any(|other| meaning(other) == meaning(requirement)) {
             all.push(requirement.clone());
         }
     }
+}
+
+fn meaning(requirement: &NodeSelectorRequirement) -> (&str, &str, BTreeSet<&String>) {
+    (&requirement.key, &requirement.operator, requirement.values.iter().flatten().collect())
 }

@@ -5,6 +5,7 @@
 //! order of their pools. Each set of devices is tried once, not once per permutation. Invariants:
 //! the search modifies nothing, and its depth and duration are limited.
 
+use std::collections::BTreeMap;
 use std::ptr;
 use std::time::{Duration, Instant};
 
@@ -19,6 +20,7 @@ use super::error::{AllocationError, CLAIM_DEVICES_MAX, POD_DEVICES_MAX};
 use super::inventory::DeviceInventory;
 use super::pool::{DevicePool, PoolDevice};
 use super::requests::{ClaimRequests, RequestAlternative};
+use crate::quantity::is_negative;
 
 /// A device that matches a request.
 pub(super) struct DeviceCandidate<'a> {
@@ -86,6 +88,29 @@ pub(crate) fn allocate(
     Ok(claims.iter().map(|claim| describe(claim, &picks_for_claim(&picks, claim), node)).collect())
 }
 
+impl DeviceCandidate<'_> {
+    /// Evaluates the selectors. *Errors*: a selector fails, or the share would add capacity.
+    fn is_selected(&self) -> Result<bool, AllocationError> {
+        let is_selected = self.request.selects(self.device)?;
+        let negative = self.share.iter().find(|(_, amount)| is_negative(amount));
+        let Some((name, _)) = negative.filter(|_| is_selected) else { return Ok(is_selected) };
+        // Compat: a request for all devices names the device without its pool.
+        let id = &self.device.id;
+        let device = if self.request.count().is_some() { id.to_string() } else { id.name.clone() };
+        Err(self.reject(format!(
+            "checking capacity for device {device}: capacity {name:?}: capacity value is negative"
+        )))
+    }
+
+    fn reject(&self, cause: String) -> AllocationError {
+        AllocationError::InvalidRequest {
+            claim: self.claim.key.clone(),
+            request: self.request.short_name(),
+            cause,
+        }
+    }
+}
+
 impl<'a> DeviceSearch<'a> {
     fn offer(
         &self,
@@ -93,6 +118,16 @@ impl<'a> DeviceSearch<'a> {
         request: &'a RequestAlternative,
     ) -> Result<DeviceOffer<'a>, AllocationError> {
         let wants_all = request.count().is_none();
+        if wants_all
+            && let Some(pool) = self.pools.iter().find(|it| it.is_incomplete || it.is_invalid)
+        {
+            return Err(AllocationError::UnusablePool {
+                claim: claim.key.clone(),
+                request: request.short_name(),
+                pool: pool.name.clone(),
+                is_invalid: pool.is_invalid,
+            });
+        }
         let mut offer = DeviceOffer {
             count: request.count().unwrap_or(0),
             candidates: Vec::new(),
@@ -102,14 +137,6 @@ impl<'a> DeviceSearch<'a> {
         for (pool, device) in devices.filter(|(_, device)| device.is_reachable_from(self.node)) {
             self.check_time()?;
             let is_unusable = pool.is_incomplete || pool.is_invalid;
-            if is_unusable && wants_all {
-                return Err(AllocationError::UnusablePool {
-                    claim: claim.key.clone(),
-                    request: request.name.clone(),
-                    pool: format!("{}/{}", device.id.driver, device.id.pool),
-                    is_invalid: pool.is_invalid,
-                });
-            }
             let Some(share) = share_of(device.spec(), &request.spec) else { continue };
             let candidate = DeviceCandidate { claim, pool, request, device, share };
             let is_free =
@@ -117,7 +144,7 @@ impl<'a> DeviceSearch<'a> {
             if !is_free && !wants_all {
                 continue;
             }
-            match request.selects(device) {
+            match candidate.is_selected() {
                 Ok(true) => {
                     offer.count += usize::from(wants_all);
                     offer.candidates.extend(is_free.then_some(candidate));
@@ -167,15 +194,20 @@ impl<'a> DeviceSearch<'a> {
         {
             self.check_time()?;
             let siblings = picks_for_claim(picks, candidate.claim);
-            if siblings.len() + count <= CLAIM_DEVICES_MAX
-                && meets_constraints(candidate, &siblings)
-                && self.is_free(candidate, picks)
-            {
+            if siblings.len() + count > CLAIM_DEVICES_MAX || !self.is_free(candidate, picks) {
+                continue;
+            }
+            if meets_constraints(candidate, &siblings) {
                 picks.push(candidate);
                 if self.pick(count - 1, candidates, later, picks)? {
                     return Ok(true);
                 }
                 picks.pop();
+            } else if candidate.request.count().is_none() {
+                return Err(candidate.reject(format!(
+                    "cannot add device {} because a claim constraint would not be satisfied",
+                    candidate.device.id
+                )));
             }
         }
         Ok(false)
@@ -213,11 +245,16 @@ impl<'a> DeviceSearch<'a> {
                 && self.inventory.uses(device).all(|it| it.share_id.is_some())
                 && has_capacity(device.spec(), &shares.collect::<Vec<_>>());
         }
-        device.consumes.iter().all(|(name, amount)| {
-            let used =
-                pool.devices.iter().filter_map(|it| it.consumes.get(name).filter(|_| is_used(it)));
-            pool.counters.get(name).is_some_and(|all| used.sum::<i128>() + amount <= *all)
-        })
+        if device.consumes.is_empty() {
+            return true;
+        }
+        // Compat: a counter that is exceeded also blocks the devices that use other counters.
+        let mut consumed = BTreeMap::<_, i128>::new();
+        let users = pool.devices.iter().filter(|it| ptr::eq(*it, device) || is_used(it));
+        for (name, amount) in users.flat_map(|it| &it.consumes) {
+            *consumed.entry(name).or_default() += amount;
+        }
+        consumed.into_iter().all(|(name, sum)| pool.counters.get(name).is_some_and(|it| sum <= *it))
     }
 
     fn check_time(&self) -> Result<(), AllocationError> {

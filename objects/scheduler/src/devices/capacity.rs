@@ -6,7 +6,7 @@ use k8s_openapi::api::resource::v1::{CapacityRequestPolicy, Device, ExactDeviceR
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use values::quantity;
 
-use crate::quantity::thousandths;
+use crate::quantity::{is_negative, thousandths, units};
 
 pub(super) type CapacityShare = BTreeMap<String, Quantity>;
 
@@ -46,14 +46,21 @@ fn round_up(amount: &Quantity, policy: &CapacityRequestPolicy) -> Option<Quantit
         return values.iter().find(|value| thousandths(value) >= wanted).cloned();
     }
     let Some(range) = &policy.valid_range else { return Some(amount.clone()) };
-    let above_min = wanted - thousandths(&range.min);
-    if above_min <= 0 {
-        return Some(range.min.clone());
-    }
-    let gap = (-above_min).rem_euclid(range.step.as_ref().map_or(1, thousandths).max(1));
-    // Add to the requested quantity, so that the result keeps its notation.
-    let mut sum = quantity::Quantity::parse(&amount.0).ok()?;
-    sum += &quantity::Quantity::parse(&format!("{gap}m")).ok()?;
-    let is_allowed = range.max.as_ref().is_none_or(|max| wanted + gap <= thousandths(max));
-    is_allowed.then(|| Quantity(sum.to_string()))
+    let rounded = match &range.step {
+        _ if wanted < thousandths(&range.min) || is_negative(amount) => range.min.clone(),
+        None => amount.clone(),
+        Some(step) => {
+            // Compat: steps are counted in whole units, and the result has the step's notation.
+            let gap = (units(&range.min) - units(amount)).rem_euclid(units(step).max(1));
+            let rest = (units(amount) + gap) * 1000 - thousandths(step);
+            let mut sum = quantity::Quantity::parse(&step.0).ok()?;
+            sum += &quantity::Quantity::parse(&format!("{rest}m")).ok()?;
+            Quantity(sum.to_string())
+        }
+    };
+    range
+        .max
+        .as_ref()
+        .is_none_or(|max| thousandths(&rounded) <= thousandths(max))
+        .then_some(rounded)
 }

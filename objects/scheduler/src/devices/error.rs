@@ -37,6 +37,8 @@ pub(crate) enum AllocationError {
         if *.is_invalid { "invalid" } else { "being updated" }
     )]
     UnusablePool { claim: ObjectKey, request: String, pool: String, is_invalid: bool },
+    #[error("claim {claim}, request {request}: {cause}")]
+    InvalidRequest { claim: ObjectKey, request: String, cause: String },
     #[error("{selector}: CEL compile error: {cause}")]
     InvalidSelector { selector: String, cause: String },
     #[error("{selector} on device {device}: CEL runtime error: {cause}{hint}")]

@@ -124,7 +124,7 @@ impl DeviceInventory {
         self.is_complete.then_some(name)
     }
 
-    /// Returns the pools that have devices for a node, ordered by name. Pools whose devices have
+    /// Returns the pools that have slices for a node, ordered by name. Pools whose devices have
     /// binding conditions come last.
     pub(super) fn pools_for(&self, node: &Node) -> Vec<&DevicePool> {
         let mut names = BTreeSet::new();
@@ -133,10 +133,8 @@ impl DeviceInventory {
             names.extend(from.take_while(|entry| entry.0 == place).map(|entry| &entry.1));
         }
         let mut pools: Vec<_> = names.into_iter().filter_map(|name| self.pools.get(name)).collect();
-        pools.retain(|pool| pool.devices.iter().any(|device| device.is_reachable_from(node)));
-        pools.sort_by_key(|pool| {
-            pool.devices.iter().any(|it| it.spec().binding_conditions.is_some())
-        });
+        pools.retain(|pool| pool.is_reachable_from(node));
+        pools.sort_by_cached_key(|pool| pool.has_binding_conditions(node));
         pools
     }
 

@@ -21,6 +21,10 @@ pub(super) type CounterName = (String, String);
 pub(super) struct DevicePool {
     /// The pool's slices of all generations, keyed by name.
     pub(super) slices: BTreeMap<String, Arc<ResourceSlice>>,
+    /// The driver's and the pool's name, joined by a slash.
+    pub(super) name: String,
+    /// The current slices without devices, which still show that the pool belongs to their nodes.
+    empty_slices: Vec<Arc<ResourceSlice>>,
     pub(super) devices: Vec<PoolDevice>,
     /// The value of each shared counter, in thousandths.
     pub(super) counters: BTreeMap<CounterName, i128>,
@@ -47,6 +51,12 @@ impl DevicePool {
             slices.values().filter(|it| Some(it.spec.pool.generation) == newest).collect();
         let (mut pool, mut sets, mut names) = (Self::default(), BTreeSet::new(), BTreeSet::new());
         for slice in &current {
+            pool.name = format!("{}/{}", slice.spec.driver, slice.spec.pool.name);
+            if slice.spec.devices.as_ref().is_none_or(Vec::is_empty)
+                && slice.spec.per_device_node_selection != Some(true)
+            {
+                pool.empty_slices.push(Arc::clone(slice));
+            }
             pool.is_incomplete |= slice.spec.pool.resource_slice_count != current.len() as i64;
             for set in slice.spec.shared_counters.iter().flatten() {
                 pool.is_invalid |= !sets.insert(&set.name);
@@ -69,7 +79,29 @@ impl DevicePool {
     /// Returns the names of the nodes that the pool's devices are on. The empty name stands for
     /// devices that are not bound to a single node.
     pub(super) fn node_names(&self) -> BTreeSet<&str> {
-        self.devices.iter().map(|device| device.node_name().unwrap_or_default()).collect()
+        let others = self.empty_slices.iter().map(|slice| slice.spec.node_name.as_deref());
+        self.devices
+            .iter()
+            .map(PoolDevice::node_name)
+            .chain(others)
+            .map(Option::unwrap_or_default)
+            .collect()
+    }
+
+    pub(super) fn is_reachable_from(&self, node: &Node) -> bool {
+        let mut others = self.empty_slices.iter().map(|slice| &slice.spec);
+        self.devices.iter().any(|device| device.is_reachable_from(node))
+            || others
+                .any(|it| is_selected(node, it.node_name.as_deref(), it.node_selector.as_ref()))
+    }
+
+    /// Returns whether a slice that has a device for the node has a device with binding conditions.
+    pub(super) fn has_binding_conditions(&self, node: &Node) -> bool {
+        let mut slices = self.devices.chunk_by(|one, next| Arc::ptr_eq(&one.slice, &next.slice));
+        slices.any(|devices| {
+            devices.iter().any(|it| it.spec().binding_conditions.is_some())
+                && devices.iter().any(|it| it.is_reachable_from(node))
+        })
     }
 }
 
@@ -103,8 +135,7 @@ impl PoolDevice {
     }
 
     pub(super) fn is_reachable_from(&self, node: &Node) -> bool {
-        self.node_name().is_none_or(|name| node.metadata.name.as_deref() == Some(name))
-            && self.node_selector().is_none_or(|selector| selects_node(selector, node))
+        is_selected(node, self.node_name(), self.node_selector())
     }
 
     /// Looks up an attribute by its fully qualified name. The slice may omit the domain if it is
@@ -134,4 +165,9 @@ impl PoolDevice {
         };
         self.cel_value.get_or_init(build).clone()
     }
+}
+
+fn is_selected(node: &Node, name: Option<&str>, selector: Option<&NodeSelector>) -> bool {
+    name.is_none_or(|name| node.metadata.name.as_deref() == Some(name))
+        && selector.is_none_or(|selector| selects_node(selector, node))
 }

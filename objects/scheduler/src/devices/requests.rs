@@ -5,6 +5,7 @@ use std::sync::{Arc, LazyLock};
 use cel_rules::{Bindings, CompileError, Environment, Program, device, limits};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::message::truncate;
+use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::resource::v1::{
     DeviceClaim, DeviceClass, DeviceSubRequest, ExactDeviceRequest, ResourceClaim,
 };
@@ -79,6 +80,28 @@ impl RequestAlternative {
             }
         }
         Ok(Self { name, spec, class, selectors })
+    }
+
+    /// Builds a request for the class that provides an extended resource, if there is one.
+    pub(crate) fn for_resource(resource: &str, inventory: &DeviceInventory) -> Option<Self> {
+        let device_class_name = inventory.class_for(resource)?.to_owned();
+        let spec = ExactDeviceRequest { device_class_name, ..ExactDeviceRequest::default() };
+        Self::new(String::new(), spec, &ObjectKey::default(), inventory).ok()
+    }
+
+    /// Returns how many of a node's matching devices are in use, and how many there are.
+    pub(crate) fn count_devices(&self, inventory: &DeviceInventory, node: &Node) -> (i128, i128) {
+        let devices = inventory.pools_for(node).into_iter().flat_map(|pool| &pool.devices);
+        devices
+            .filter(|it| it.is_reachable_from(node) && self.selects(it).unwrap_or(false))
+            .fold((0, 0), |(used, all), it| {
+                (used + i128::from(inventory.uses(it).next().is_some()), all + 1)
+            })
+    }
+
+    /// Returns the name without that of the enclosing request.
+    pub(super) fn short_name(&self) -> String {
+        self.name.rsplit('/').next().unwrap_or_default().to_owned()
     }
 
     pub(super) fn is_admin(&self) -> bool {

@@ -79,12 +79,15 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     let needs = DeviceNeeds::from_cycle(cycle).ok()?;
     needs.unallocated.iter().flat_map(|claim| &claim.requests).find(|it| it.len() > 1)?;
     let points = nodes.iter().map(|node| {
-        let (plan, mut points) = (needs.choose(cycle, node).unwrap_or_default(), 0);
-        for (claim, (_, allocation)) in needs.unallocated.iter().zip(&plan.claims) {
-            let results = claims::results(allocation.as_ref());
-            for alternatives in claim.requests.iter().filter(|it| it.len() > 1) {
-                let mut names = alternatives.iter().map(|it| &it.name);
-                let at = names.position(|name| results.iter().any(|it| it.request == *name));
+        let plan = needs.choose(cycle, node).unwrap_or_default();
+        let mut points = 0;
+        for (claim, new) in &plan.claims {
+            let results = claims::results(new.as_ref().or(claims::allocation(claim)));
+            let spec = claim.spec.as_ref().and_then(|spec| spec.devices.as_ref());
+            for request in spec.into_iter().flat_map(|it| it.requests.iter().flatten()) {
+                let alternatives = request.first_available.iter().flatten();
+                let mut names = alternatives.map(|it| format!("{}/{}", request.name, it.name));
+                let at = names.position(|name| results.iter().any(|it| it.request == name));
                 points += at.map_or(0, |at| ALTERNATIVES_MAX - at as i64);
             }
         }

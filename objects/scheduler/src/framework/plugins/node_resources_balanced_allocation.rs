@@ -7,16 +7,15 @@ use crate::snapshot::Resources;
 
 pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> {
     let resources = scored_resources(cycle, &cycle.profile.args.balance.resources);
-    if resources.iter().all(|(name, _)| cycle.pod.requests.get(name) == 0) {
+    if resources.iter().all(|it| cycle.pod.requests.get(it.name) == 0) {
         return None;
     }
     let mut shares = Vec::new();
     let mut balance = |node: &NodeInfo, more: &Resources| {
         shares.clear();
-        shares.extend(resources.iter().filter_map(|(name, _)| {
-            let (used, all) =
-                (node.requests.get(name) + more.get(name), node.allocatable.get(name));
-            (all > 0).then(|| used.min(all) as f64 / all as f64)
+        shares.extend(resources.iter().filter_map(|resource| {
+            let (used, all) = resource.measure(cycle, node, &node.requests);
+            (all > 0).then(|| (used + more.get(resource.name)).min(all) as f64 / all as f64)
         }));
         ((1.0 - standard_deviation(&shares)) * SCORE_MAX as f64) as i64
     };

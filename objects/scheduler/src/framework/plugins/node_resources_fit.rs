@@ -4,8 +4,10 @@
 use values::usage::is_extended;
 
 use super::{Cycle, NodeInfo, PreFilter, Rejection, RejectionReason, per_node};
+use crate::devices::requests::RequestAlternative;
 use crate::framework::config::args::{ResourceWeight, ScoringKind, score_on_curve};
 use crate::framework::rejection::RejectionKind;
+use crate::snapshot::Resources;
 
 /// The most reasons for one node. Each reason copies a name, and those of all nodes are kept.
 const REASONS_MAX: usize = 32;
@@ -47,13 +49,12 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     let is_curve = strategy.kind == ScoringKind::RequestedToCapacityRatio;
     let scores = nodes.iter().map(|node| {
         let (mut sum, mut weights) = (0, 0);
-        for (name, weight) in &resources {
-            let all = node.allocatable.get(name);
+        for resource @ ScoredResource { name, weight, .. } in &resources {
+            let (used, all) = resource.measure(cycle, node, &node.score_requests);
             if all <= 0 {
                 continue;
             }
-            let used =
-                (node.score_requests.get(name) + cycle.pod.score_requests.get(name)).min(all);
+            let used = (used + cycle.pod.score_requests.get(name)).min(all);
             let percent = |part: i128| (part * 100 / all) as i64;
             let score = match strategy.kind {
                 ScoringKind::LeastAllocated => percent(all - used),
@@ -74,18 +75,46 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     Some(scores.collect())
 }
 
-/// Returns the names and weights of the resources to score. An extended resource counts only for
-/// pods that request it.
+/// A resource that counts in a score.
+pub(super) struct ScoredResource<'a> {
+    pub(super) name: &'a str,
+    weight: i64,
+    /// A request for the devices that provide the resource on nodes that do not advertise it.
+    devices: Option<RequestAlternative>,
+}
+
+impl ScoredResource<'_> {
+    /// Returns the used and the total amount on a node whose pods have these requests.
+    pub(super) fn measure(
+        &self,
+        cycle: &Cycle<'_>,
+        node: &NodeInfo,
+        requests: &Resources,
+    ) -> (i128, i128) {
+        match (node.allocatable.get(self.name), &self.devices) {
+            (0, Some(request)) => request.count_devices(cycle.devices, &node.object),
+            (all, _) => (requests.get(self.name), all),
+        }
+    }
+}
+
+/// Returns the resources to score. An extended resource counts only for pods that request it.
 pub(super) fn scored_resources<'a>(
     cycle: &Cycle<'_>,
     configured: &'a [ResourceWeight],
-) -> Vec<(&'a str, i64)> {
+) -> Vec<ScoredResource<'a>> {
     if configured.is_empty() {
-        return vec![("cpu", 1), ("memory", 1)];
+        return ["cpu", "memory"]
+            .map(|name| ScoredResource { name, weight: 1, devices: None })
+            .into();
     }
     let all = configured.iter().map(|it| (it.name.as_str(), i64::from(it.weight.max(1))));
     all.filter(|(name, _)| {
         matches!(*name, "cpu" | "memory" | "ephemeral-storage") || cycle.pod.requests.get(name) > 0
+    })
+    .map(|(name, weight)| {
+        let devices = RequestAlternative::for_resource(name, cycle.devices);
+        ScoredResource { name, weight, devices }
     })
     .collect()
 }
