@@ -80,7 +80,16 @@ pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources
     let resize = pods::condition(pod, "PodResizePending");
     let is_infeasible = resize.is_some_and(|it| it.reason.as_deref() == Some("Infeasible"));
     let (mut total, statuses) = (Resources::default(), pods::container_statuses(pod));
-    for stage in usize::from(is_infeasible)..3 {
+    // The totals that a kubelet reports for the pod replace the statuses of its containers.
+    let reported = pod
+        .status
+        .as_ref()
+        .and_then(|it| Some([it.allocated_resources.as_ref()?, requests_in(&it.resources)?]));
+    for quantities in reported.into_iter().flatten() {
+        total.raise_to(&Resources::parse(Some(quantities)));
+    }
+    let stage_count = if reported.is_some() { 1 } else { 3 };
+    for stage in usize::from(is_infeasible)..stage_count {
         total.raise_to(&peak(spec, &|container| {
             let stages = resize_stages(container, statuses.get(container.name.as_str()).copied());
             let quantities = stages[..=stage].iter().rev().find_map(|stage| *stage);
