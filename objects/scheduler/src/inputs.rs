@@ -125,15 +125,22 @@ impl Scheduler {
         }
         let Some(profile) = self.config.profiles.get(pod.scheduler_name()) else { return };
         let has_gates = pod.spec().scheduling_gates.as_ref().is_some_and(|it| !it.is_empty());
-        if has_gates && profile.waits_for_gates {
-            return self.queue.count_gated(&pod.uid);
-        }
+        let is_gated = has_gates && profile.waits_for_gates;
+        let may_fit_now =
+            old.is_none_or(|old| pod_filter_inputs(old) != pod_filter_inputs(&pod.object));
+        // Order: another component can nominate a node for a pod that still has gates.
         let nominated = nominated_node(&pod.object);
         if nominated != old.and_then(nominated_node) && !self.snapshot.is_placed(&pod.uid) {
             self.nominate(&pod, nominated);
+        } else if may_fit_now && let Some(node) = self.snapshot.nomination(&pod.uid) {
+            // The nomination must stand for the pod's new requests and labels.
+            let node = node.name.clone();
+            self.snapshot.nominate(&pod, Some(&node));
+            self.queue.wake(Trigger::Capacity);
         }
-        let may_fit_now =
-            old.is_none_or(|old| pod_filter_inputs(old) != pod_filter_inputs(&pod.object));
+        if is_gated {
+            return self.queue.count_gated(&pod.uid);
+        }
         self.queue.put(pod, may_fit_now);
     }
 

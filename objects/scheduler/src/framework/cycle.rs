@@ -206,6 +206,7 @@ impl<'a> Cycle<'a> {
             // Compat: in kube-scheduler, `DynamicResources` then fails to find its cycle state and
             // appends "not found" to the message.
             failure.message = format!("{message} not found");
+            failure.preemption = default_preemption::keep_nomination(self);
         }
         failure
     }
@@ -228,6 +229,8 @@ impl<'a> Cycle<'a> {
             let (found, note) = default_preemption::attempt(self, chain, &search).await;
             notes.push(format!("preemption: {note}"));
             preemption = found;
+        } else if self.profile.frees_claims {
+            preemption = default_preemption::keep_nomination(self);
         }
         if !notes.is_empty() {
             message = format!("{message} {}", notes.join(", "));

@@ -40,8 +40,7 @@ pub(crate) async fn attempt(
         search.rejections.iter().filter(|(_, rejection)| rejection.kind == RejectionKind::Occupied);
     let mut nodes: Vec<_> = occupied.map(|(node, _)| *node).collect();
     let nominated = cycle.snapshot.nomination(&cycle.pod.uid);
-    let unchanged =
-        nominated.map(|it| Preemption { node: it.name.clone(), ..Preemption::default() });
+    let unchanged = keep_nomination(cycle);
     if cycle.pod.spec().preemption_policy.as_deref() == Some("Never") {
         return (unchanged, "not eligible due to preemptionPolicy=Never.".to_owned());
     }
@@ -86,6 +85,12 @@ pub(crate) async fn attempt(
     let note =
         format!("found a potential placement for pod on node {node}, preempting {count} victims");
     (Some(best), note)
+}
+
+/// Returns a preemption without victims on the pod's nominated node, if it has one.
+pub(crate) fn keep_nomination(cycle: &Cycle<'_>) -> Option<Preemption> {
+    let node = cycle.snapshot.nomination(&cycle.pod.uid)?.name.clone();
+    Some(Preemption { node, ..Preemption::default() })
 }
 
 /// Returns the pod's earlier preemption on a node, unless the watch shows all of its deletions. The
