@@ -16,6 +16,7 @@ use futures::FutureExt as _;
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Patch, PatchParams};
+use kube::core::request::Error::BuildRequest;
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -31,6 +32,9 @@ use crate::write_error::WriteError;
 /// bindings with each sync.
 const CALLS_MAX: usize = 64;
 const CONFLICTS_MAX: usize = 16;
+/// The longest time for which the API server works on a patch, whatever its `--request-timeout` is.
+/// *Source*: kube-apiserver has this limit for every patch.
+pub(super) const PATCH_TIMEOUT: Duration = Duration::from_secs(34);
 /// The minimum interval at which a waiting task checks the caches, however fast they change.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -167,10 +171,17 @@ impl SchedulerWriter {
 /// Sends a strategic merge patch to an object, or to its status if the patch has a status.
 pub(super) fn send_patch<K: InformerKind>(api: &Api<K>, name: &str, patch: &Value) -> ApiCall<K> {
     let body = Patch::Strategic(patch.clone());
-    match patch.get("status") {
-        Some(_) => api.patch_status(name, &PatchParams::default(), &body),
-        None => api.patch(name, &PatchParams::default(), &body),
-    }
+    let call = api.call(|to| {
+        let mut request = match patch.get("status") {
+            Some(_) => to.patch_subresource("status", name, &PatchParams::default(), &body)?,
+            None => to.patch(name, &PatchParams::default(), &body)?,
+        };
+        let uri = format!("{}?timeout={}s", request.uri().path(), PATCH_TIMEOUT.as_secs());
+        *request.uri_mut() =
+            http::Uri::try_from(uri).map_err(|error| BuildRequest(error.into()))?;
+        Ok(request)
+    });
+    call.returning()
 }
 
 /// Returns the resource version as a number, for checking whether a cache shows a write yet.

@@ -18,14 +18,15 @@ use serde_json::{Value, json};
 
 use crate::watches::SchedulerInput;
 use crate::write_error::WriteError;
-use crate::writer::{PatchBuilder, SchedulerWriter, send_patch, version};
+use crate::writer::{PATCH_TIMEOUT, PatchBuilder, SchedulerWriter, send_patch, version};
 
 const FENCE_ANNOTATION: &str = "engram.dev/fenced-version";
 const REPEAT_AFTER_MIN: Duration = Duration::from_millis(500);
 const REPEAT_AFTER_MAX: Duration = Duration::from_secs(10);
 /// The longest wait for an earlier leader's writes, so that one claim that rejects the annotation
-/// cannot block all devices. *Source*: the API server's default timeout for a request.
-const TAKE_OVER_WAIT_MAX: Duration = Duration::from_secs(60);
+/// cannot block all devices. It exceeds the timeout of those writes, because the store may still
+/// be committing a write when its request times out.
+const TAKE_OVER_WAIT_MAX: Duration = PATCH_TIMEOUT.saturating_add(Duration::from_secs(26));
 
 /// The writes of one placement to its volumes and claims.
 pub(crate) struct ReservingWrites<'a> {
