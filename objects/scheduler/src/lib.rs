@@ -255,6 +255,13 @@ impl Scheduler {
             let unseen = self.unseen.entry(uid.clone()).or_default();
             if error.may_be_bound() {
                 unseen.record_binding(&placement.node);
+            } else if let Some(preemptor) = placement.preemptor.get() {
+                let note = format!(
+                    "Preempted by pod {} on node {} (in kube-scheduler memory).",
+                    preemptor.uid, placement.node
+                );
+                let event = events::PodEvent::new(&pod, "Preempted", "Preempting", note);
+                self.writer.events.record(event.caused_by(preemptor));
             }
             unseen.add_placeholders(&pod, &mut self.snapshot);
             self.queue.wake(Trigger::Capacity);
@@ -270,7 +277,10 @@ impl Scheduler {
             displaced.extend(nominees.filter(|other| other.priority < pod.priority).cloned());
             // A victim that is not bound yet goes back to the queue and need not be deleted.
             preemption.victims.retain(|victim| {
-                self.slow_bindings.get(&victim.uid).inspect(|it| it.abort.cancel()).is_none()
+                let Some(binding) = self.slow_bindings.get(&victim.uid) else { return true };
+                binding.preemptor.get_or_init(|| pod.clone());
+                binding.abort.cancel();
+                false
             });
         }
         for other in &displaced {

@@ -54,6 +54,8 @@ pub(crate) enum WriteError {
     Modified { kind: String, name: String },
     #[error("context deadline exceeded")]
     Timeout,
+    #[error("device binding timeout: context deadline exceeded")]
+    DeviceTimeout,
     #[error("preempted by DefaultPreemption")]
     Aborted,
     #[error("the report panicked")]

@@ -4,12 +4,12 @@
 
 use controller_runtime::error::ignore_not_found;
 use controller_runtime::key::ObjectKey;
-use controller_runtime::objects::claims;
 use controller_runtime::objects::ownership::is_being_deleted;
+use controller_runtime::objects::{claims, pods};
 use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::{AllocationResult, ResourceClaim};
 use kube::ResourceExt;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use super::ReservingWrites;
@@ -20,14 +20,13 @@ use crate::snapshot::PodInfo;
 use crate::write_error::WriteError;
 use crate::writer::{SchedulerWriter, version};
 
-/// Reserves the pod's claims, then waits until the cache shows the reservations and the drivers
-/// report the devices ready.
+/// Reserves the pod's claims, and returns them as stored.
 pub(super) async fn reserve(
     writes: &mut ReservingWrites<'_>,
     placement: &Placement,
-) -> Result<(), WriteError> {
+) -> Result<Vec<ResourceClaim>, WriteError> {
     let writer = writes.writer;
-    let (pod, timeout) = (&*placement.pod, placement.profile.args.devices.binding_timeout.0);
+    let pod = &*placement.pod;
     let mut written = Vec::new();
     for (claim, allocation) in &placement.devices.claims {
         let mut claim = Box::new(match claim.metadata.uid {
@@ -41,19 +40,32 @@ pub(super) async fn reserve(
         let build_patch = |live: &ResourceClaim| {
             reservation_patch(&claim, live, allocation.as_ref(), pod, writer.context.clock.now())
         };
-        written.push(writes.edit(&writer.objects.resource_claims, &*claim, &build_patch).await?);
+        written.push(*writes.edit(&writer.objects.resource_claims, &*claim, &build_patch).await?);
     }
-    if written.iter().any(|claim| {
-        claims::devices_are_ready(claim, timeout, writer.context.clock.now()) == Ok(false)
-    }) {
+    Ok(written)
+}
+
+/// Waits until the cache shows the reservations and the drivers report the devices ready.
+pub(super) async fn wait(
+    writer: &SchedulerWriter,
+    placement: &Placement,
+    written: &[ResourceClaim],
+) -> Result<(), WriteError> {
+    let pod = &*placement.pod;
+    let timeout = placement.profile.args.devices.binding_timeout.0;
+    let has_conditions = |claim: &ResourceClaim| {
+        claims::results(claims::allocation(claim)).iter().any(|it| it.binding_conditions.is_some())
+    };
+    if written.iter().any(has_conditions) {
         let note = format!("waiting for binding conditions for device on node {}", placement.node);
         writer.events.record(PodEvent::new(pod, "BindingConditionsPending", "Scheduling", note));
     }
     let all_ready = || {
         written.iter().try_fold(true, |all, claim| {
-            let key = ObjectKey::of(&**claim);
-            let cached = writer.objects.resource_claims.get(&key);
-            match cached.filter(|cached| version(&**cached) >= version(&**claim)) {
+            let key = ObjectKey::of(claim);
+            match writer.objects.resource_claims.get(&key) {
+                None => Err(WriteError::ClaimDeleted(key)),
+                Some(cached) if version(&*cached) < version(claim) => Ok(false),
                 Some(cached) if claims::allocation(&cached).is_none() => {
                     Err(WriteError::ClaimDeallocated(key))
                 }
@@ -61,11 +73,13 @@ pub(super) async fn reserve(
                     Ok(claims::devices_are_ready(&cached, timeout, writer.context.clock.now())?
                         && all)
                 }
-                None => Ok(false),
             }
         })
     };
-    placement.unless_aborted(writer.wait_until(timeout, &all_ready)).await
+    match placement.unless_aborted(writer.wait_until(timeout, &all_ready)).await {
+        Err(WriteError::Timeout) => Err(WriteError::DeviceTimeout),
+        outcome => outcome,
+    }
 }
 
 /// Creates the claim for the pod's extended resources, names it in the pod's status, and waits
@@ -120,24 +134,29 @@ fn reservation_patch(
 }
 
 /// Removes the pod's reservations from its claims. If this fails, the reservations are reused by
-/// the pod's next attempt or removed with the pod.
-pub(super) async fn unreserve(writer: &SchedulerWriter, placement: &Placement) {
-    // After the pod is deleted, the claim controller removes the reservation and frees the devices.
-    if placement.abort.is_cancelled() {
+/// the pod's next attempt or removed with the pod. Each removal is followed like a reservation, so
+/// that a late removal cannot undo the reservation of the next attempt.
+pub(super) async fn unreserve(writes: &mut ReservingWrites<'_>, placement: &Placement) {
+    let (writer, pod) = (writes.writer, &*placement.pod);
+    let newest = writer.objects.pods.get(&pod.key).filter(|it| it.uid() == pod.object.uid());
+    // A bound pod needs its reservations. After a pod has ended, the claim controller removes them
+    // and frees the devices.
+    if newest.is_none_or(|it| {
+        pods::node_name(&it).is_some() || pods::is_finished(&it) || is_being_deleted(&it.metadata)
+    }) {
         return;
     }
-    let _permit = writer.begin_call().await;
-    let api = writer.api::<ResourceClaim>(&placement.pod);
-    let entry = json!({ "$patch": "delete", "uid": placement.pod.uid });
-    let patch = Patch::Strategic(json!({ "status": { "reservedFor": [entry] } }));
+    let cache = &writer.objects.resource_claims;
+    let patch = json!({ "status": { "reservedFor": [{ "$patch": "delete", "uid": pod.uid }] } });
     for (claim, _) in &placement.devices.claims {
         // The binding of an earlier attempt may have taken effect, and then needs its reservation.
-        if claims::is_reserved_for(claim, &placement.pod.object) {
+        if claims::is_reserved_for(claim, &pod.object) {
             continue;
         }
-        let name = claim.name_any();
-        if let Err(error) = api.patch_status(&name, &PatchParams::default(), &patch).await {
-            tracing::debug!(claim = name, %error, "cannot remove a reservation");
+        let key = ObjectKey::of(&**claim);
+        let Some(cached) = cache.get(&key) else { continue };
+        if let Err(error) = writes.edit(cache, &*cached, &|_| Ok(Some(patch.clone()))).await {
+            tracing::debug!(%key, %error, "cannot remove a reservation");
         }
     }
 }

@@ -9,6 +9,7 @@ mod volumes;
 
 use controller_runtime::api::body;
 use controller_runtime::key::ObjectKey;
+use futures::TryFutureExt as _;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::PostParams;
 use serde_json::json;
@@ -39,12 +40,21 @@ impl Placement {
     async fn prepare(&self, writes: &mut ReservingWrites<'_>) -> Result<(), BindingError> {
         let writer = writes.writer;
         writer.write_nomination(&self.pod, Some(&self.node)).await;
-        volumes::bind(writes, self).await?;
-        if let Err(error) = devices::reserve(writes, self).await {
-            devices::unreserve(writer, self).await;
-            return Err(BindingError::Devices(error));
+        let versions = volumes::bind(writes, self).await?;
+        let preparation = async {
+            let claims = devices::reserve(writes, self).await.map_err(BindingError::Devices)?;
+            // Only the waits overlap, because a dropped write would not be followed.
+            futures::future::try_join(
+                volumes::wait(writer, self, &versions).map_err(BindingError::VolumeWait),
+                devices::wait(writer, self, &claims).map_err(BindingError::Devices),
+            )
+            .await
+        };
+        let outcome = preparation.await;
+        if outcome.is_err() {
+            devices::unreserve(writes, self).await;
         }
-        Ok(())
+        outcome.map(drop)
     }
 
     async fn unless_aborted(

@@ -10,15 +10,17 @@ use super::ReservingWrites;
 use crate::framework::objects::ClusterObjects;
 use crate::framework::placement::Placement;
 use crate::framework::plugins::volume_binding::{
-    SELECTED_NODE, VolumeChoice, is_bound, is_reachable, refers_to, volume_key,
+    SELECTED_NODE, VolumeChoice, is_bound, refers_to, volume_key,
 };
+use crate::framework::volume_topology::is_attachable;
 use crate::write_error::{BindingError, WriteError};
-use crate::writer::version;
+use crate::writer::{SchedulerWriter, version};
 
+/// Writes each choice to its volume or claim, and returns the resulting resource versions.
 pub(super) async fn bind(
     writes: &mut ReservingWrites<'_>,
     placement: &Placement,
-) -> Result<(), BindingError> {
+) -> Result<Vec<u64>, BindingError> {
     let writer = writes.writer;
     let (node, mut versions) = (placement.node.as_str(), Vec::new());
     for VolumeChoice { claim, volume, .. } in &placement.volumes {
@@ -37,13 +39,21 @@ pub(super) async fn bind(
         };
         versions.push(written.map_err(BindingError::VolumeWrite)?);
     }
+    Ok(versions)
+}
+
+pub(super) async fn wait(
+    writer: &SchedulerWriter,
+    placement: &Placement,
+    versions: &[u64],
+) -> Result<(), WriteError> {
     let all_bound = || {
-        placement.volumes.iter().zip(&versions).try_fold(true, |all, (choice, written)| {
-            Ok(is_complete(&writer.objects, choice, node, *written)? && all)
+        placement.volumes.iter().zip(versions).try_fold(true, |all, (choice, written)| {
+            Ok(is_complete(&writer.objects, choice, &placement.node, *written)? && all)
         })
     };
     let wait = writer.wait_until(placement.profile.args.volume_binding.timeout(), &all_bound);
-    placement.unless_aborted(wait).await.map_err(BindingError::VolumeWait)
+    placement.unless_aborted(wait).await
 }
 
 fn prebind_patch(
@@ -100,10 +110,12 @@ fn is_complete(
         return Err(WriteError::ProvisioningFailed { claim: key.name });
     }
     match volume_key(&claim).and_then(|key| objects.volumes.get(&key)) {
-        Some(volume) if !is_reachable(&volume, &node) => Err(WriteError::VolumeUnreachable {
-            volume: volume.name_any(),
-            node: node_name.to_owned(),
-        }),
+        Some(volume) if !is_attachable(objects, &volume, &node) => {
+            Err(WriteError::VolumeUnreachable {
+                volume: volume.name_any(),
+                node: node_name.to_owned(),
+            })
+        }
         volume => Ok(volume.is_some() && is_bound(&claim)),
     }
 }

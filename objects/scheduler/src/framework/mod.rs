@@ -10,3 +10,4 @@ pub(crate) mod objects;
 pub(crate) mod placement;
 pub(crate) mod plugins;
 pub(crate) mod rejection;
+pub(crate) mod volume_topology;

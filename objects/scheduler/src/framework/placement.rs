@@ -1,6 +1,6 @@
 //! The result of a successful scheduling decision.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use tokio_util::sync::CancellationToken;
 
@@ -20,6 +20,8 @@ pub(crate) struct Placement {
     pub(crate) devices: DevicePlan,
     /// Cancels the wait for volumes and devices when the pod is deleted or preempted.
     pub(crate) abort: CancellationToken,
+    /// The first pod that has cancelled the wait to take this pod's place.
+    pub(crate) preemptor: OnceLock<Arc<PodInfo>>,
     pub(crate) profile: Arc<SchedulerProfile>,
 }
 
@@ -34,13 +36,14 @@ impl Placement {
     ) -> Result<Self, Rejection> {
         let (mut volumes, mut devices) = (Vec::new(), DevicePlan::default());
         if profile.filters_by("VolumeBinding") {
-            volumes = VolumeNeeds::from_cycle(cycle)?.choose(node)?;
+            volumes = VolumeNeeds::from_cycle(cycle)?.choose(cycle, node)?;
         }
         if profile.filters_by("DynamicResources") {
             devices = DeviceNeeds::from_cycle(cycle)?.choose(cycle, node)?;
         }
         let abort = CancellationToken::new();
-        Ok(Self { pod, node: node.name.clone(), volumes, devices, abort, profile })
+        let preemptor = OnceLock::new();
+        Ok(Self { pod, node: node.name.clone(), volumes, devices, abort, preemptor, profile })
     }
 
     /// Returns whether volumes or device claims must be written before the binding.

@@ -48,7 +48,7 @@ fn must_be_installed(cycle: &Cycle<'_>, driver: &str) -> bool {
     driver.is_some_and(|driver| driver.spec.prevent_pod_scheduling_if_missing == Some(true))
 }
 
-/// Returns the CSI volumes of a pod. An unbound claim counts as one volume of its class's
+/// Returns the CSI volumes of a pod. A claim without a volume counts as one volume of its class's
 /// provisioner.
 fn volumes_of<'a>(cycle: &'a Cycle<'a>, pod: &'a PodInfo) -> impl Iterator<Item = DriverVolume> {
     pod.volumes().iter().filter_map(|volume| {
@@ -56,11 +56,11 @@ fn volumes_of<'a>(cycle: &'a Cycle<'a>, pod: &'a PodInfo) -> impl Iterator<Item 
             return migrated_volume(MigratedVolume::from_inline_disk(volume)?);
         };
         let claim = cycle.objects.claims.get(&key)?;
-        if let Some(volume) = volume_key(&claim) {
-            return csi_volume(cycle, &volume).or_else(|| {
-                let volume = cycle.objects.volumes.get(&volume)?;
-                migrated_volume(MigratedVolume::from_volume(&volume)?)
-            });
+        if let Some(key) = volume_key(&claim)
+            && let Some(volume) = cycle.objects.volumes.get(&key)
+        {
+            return csi_volume(cycle, &key)
+                .or_else(|| migrated_volume(MigratedVolume::from_volume(&volume)?));
         }
         let class = cycle.objects.storage_classes.get(&ObjectKey::new("", class_name(&claim)))?;
         let plugin = class.provisioner.as_str();

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use controller_runtime::key::ObjectKey;
-use controller_runtime::objects::node_selector::selects_node;
 use controller_runtime::objects::ownership::{is_being_deleted, is_controlled_by};
 use controller_runtime::objects::selector::selects;
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Volume};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Volume};
 use k8s_openapi::api::storage::v1::{CSIStorageCapacity, StorageClass};
 use kube::ResourceExt;
 
 use super::{Cycle, NodeInfo, PreFilter, Rejection, RejectionReason, per_node, unsuitable_if};
 use crate::framework::config::args::score_on_curve;
 use crate::framework::rejection::RejectionKind;
+use crate::framework::volume_topology::{is_attachable, is_reachable};
 use crate::quantity::units;
 
 pub(crate) const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
@@ -83,7 +83,7 @@ pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
     if needs.bound.is_empty() && needs.unbound.is_empty() {
         return Ok(None);
     }
-    per_node(move |view| needs.choose(view.node).map(drop))
+    per_node(move |view| needs.choose(cycle, view.node).map(drop))
 }
 
 /// Scores nodes by the share of the chosen volumes that the pod would use. If all volumes have yet
@@ -92,7 +92,7 @@ pub(super) fn score(cycle: &Cycle<'_>, nodes: &[&NodeInfo]) -> Option<Vec<i64>> 
     let needs = VolumeNeeds::from_cycle(cycle).ok().filter(|needs| !needs.unbound.is_empty())?;
     let curve = cycle.profile.args.volume_binding.curve();
     let scores = nodes.iter().map(|node| {
-        let choices = needs.choose(node).unwrap_or_default();
+        let choices = needs.choose(cycle, node).unwrap_or_default();
         let has_volumes = choices.iter().any(|choice| choice.volume.is_some());
         let mut by_class: BTreeMap<&str, (i128, i128)> = BTreeMap::new();
         for choice in choices.iter().filter(|choice| choice.volume.is_some() == has_volumes) {
@@ -131,11 +131,14 @@ impl VolumeNeeds {
         Ok(needs)
     }
 
-    pub(crate) fn choose(&self, node: &NodeInfo) -> Result<Vec<VolumeChoice>, Rejection> {
+    pub(crate) fn choose(
+        &self,
+        cycle: &Cycle<'_>,
+        node: &NodeInfo,
+    ) -> Result<Vec<VolumeChoice>, Rejection> {
         let bound_failure = self.bound.iter().find_map(|volume| match volume {
-            Some(volume) => {
-                (!is_reachable(volume, &node.object)).then_some(RejectionReason::VolumeNodeAffinity)
-            }
+            Some(volume) => (!is_attachable(cycle.objects, volume, &node.object))
+                .then_some(RejectionReason::VolumeNodeAffinity),
             None => Some(RejectionReason::BoundVolumeMissing),
         });
         let mut choices = Vec::new();
@@ -300,11 +303,6 @@ pub(crate) fn refers_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim
             && reference.namespace == claim.metadata.namespace
             && (reference.uid.is_none() || reference.uid == claim.metadata.uid)
     })
-}
-
-pub(crate) fn is_reachable(volume: &PersistentVolume, node: &Node) -> bool {
-    let required = volume.spec.as_ref().and_then(|it| it.node_affinity.as_ref()?.required.as_ref());
-    required.is_none_or(|selector| selects_node(selector, node))
 }
 
 fn claim_bytes(claim: &PersistentVolumeClaim) -> i128 {

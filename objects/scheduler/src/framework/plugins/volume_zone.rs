@@ -4,15 +4,15 @@ use kube::ResourceExt;
 
 use super::volume_binding::{find_claim, volume_key};
 use super::{Cycle, PreFilter, Rejection, RejectionReason, per_node, unsuitable_if};
+use crate::framework::volume_topology::{BETA_REGION_LABEL, BETA_ZONE_LABEL, REGION_LABEL};
+use crate::snapshot::ZONE_LABEL;
 
-const ZONE: &str = "topology.kubernetes.io/zone";
-const REGION: &str = "topology.kubernetes.io/region";
 /// The topology labels of a volume, each with the equivalent label that a node may have instead.
 const LABELS: [(&str, &str); 4] = [
-    ("failure-domain.beta.kubernetes.io/zone", ZONE),
-    ("failure-domain.beta.kubernetes.io/region", REGION),
-    (ZONE, ZONE),
-    (REGION, REGION),
+    (BETA_ZONE_LABEL, ZONE_LABEL),
+    (BETA_REGION_LABEL, REGION_LABEL),
+    (ZONE_LABEL, ZONE_LABEL),
+    (REGION_LABEL, REGION_LABEL),
 ];
 
 pub(super) fn filter<'a>(cycle: &'a Cycle<'a>) -> PreFilter<'a> {
