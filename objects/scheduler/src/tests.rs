@@ -140,10 +140,12 @@ fn requests_account_for_sidecars_pod_level_resources_and_resizes() {
     let cpu = |count| format!("resources: {{requests: {{cpu: '{count}'}}}}");
     let inits = format!("{{name: s, restartPolicy: Always, {}}}, {{name: i, {}}}", cpu(2), cpu(4));
     let granted = format!("containerStatuses: [{{name: c, {}}}]", cpu(3));
+    let totals = format!("allocatedResources: {{cpu: '2'}}, {}", cpu(1));
     for (fields, cpus) in [
         (web(1, &format!("initContainers: [{inits}]")), 6),
         (web(1, &format!("{}, overhead: {{cpu: '1'}}", cpu(7))), 8),
         (format!("{}, status: {{{granted}}}", web(1, "")), 3),
+        (format!("{}, status: {{{granted}, {totals}}}", web(1, "")), 2),
     ] {
         assert_eq!(PodInfo::new(object("p", &fields)).requests.get("cpu"), cpus * 1000, "{fields}");
     }

@@ -33,6 +33,9 @@ fn start_scheduler(responses: Vec<Value>) -> (Scheduler, RequestLog) {
             let parts = path.split_once("/pods/").or(path.split_once("/resourceclaims/"));
             let Some((_, name)) = parts else { return std::future::pending().await };
             let body = serde_json::from_slice(&body.collect_bytes().await?).unwrap_or_default();
+            if head.method == "PATCH" && path.contains("/resourceclaims/") {
+                assert_eq!(head.uri.query(), Some("timeout=34s"), "a new leader relies on it");
+            }
             let index = log.borrow().len();
             log.send_modify(|log| log.push((format!("{} {name}", head.method), body)));
             let Some(response) = responses.get(index) else { return std::future::pending().await };
@@ -146,6 +149,42 @@ async fn new_leader_allocates_no_device_while_an_earlier_allocation_can_take_eff
         it.apply_until_idle(if is_outcome_shown { SECOND } else { 60 * SECOND }).await;
         assert!(it.devices.is_complete);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_attempt_waits_while_the_removal_of_a_reservation_can_take_effect() {
+    let failure = |code: u16| json!({ "status": "Failure", "code": code });
+    let (mut it, log) =
+        start_scheduler(vec![json!({ "metadata": {} }), failure(403), failure(504)]);
+    let fields = web(0, "resourceClaims: [{name: g, resourceClaimName: c}]");
+    it.fill_cache::<Pod>(vec![Arc::unwrap_or_clone(object("p", &fields))]);
+    it.fill_cache(vec![build_claim("c", "resourceVersion: '5'", "allocation: {}")]);
+    it.devices.is_complete = true;
+    it.try_pod("p", &fields).await;
+    it.apply_until_idle(SECOND).await;
+    let expected = "PATCH p/status, PATCH c/status, PATCH c/status, PATCH p/status, PATCH c";
+    assert_eq!(list_requests(&log), expected);
+    assert_eq!(log.borrow()[2].1["metadata"]["resourceVersion"], "5");
+    assert!(it.reserving.contains("p"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn victim_that_waits_for_its_device_loses_its_reservation_but_is_not_deleted() {
+    let (mut it, log) = start_scheduler(vec![json!({ "metadata": {} }); 5]);
+    let fields = web(4, "resourceClaims: [{name: g, resourceClaimName: c}]");
+    let result = "{request: r, driver: d, pool: p, device: d, bindingConditions: [Attached]}";
+    let status = format!("allocation: {{devices: {{results: [{result}]}}}}");
+    it.fill_cache::<Pod>(vec![Arc::unwrap_or_clone(object("low", &fields))]);
+    it.fill_cache(vec![build_claim("c", "", &status)]);
+    it.devices.is_complete = true;
+    for (name, fields) in [("low", fields), ("high", web(4, "priority: 1"))] {
+        it.try_pod(name, &fields).await;
+        it.apply_until_idle(SECOND).await;
+    }
+    let requests = list_requests(&log);
+    let is_removal = |body: &Value| body["status"]["reservedFor"][0]["$patch"] == "delete";
+    assert!(log.borrow().iter().any(|(_, body)| is_removal(body)), "{requests}");
+    assert!(!requests.contains("DELETE") && !it.snapshot.is_placed("low"), "{requests}");
 }
 
 #[tokio::test(start_paused = true)]
