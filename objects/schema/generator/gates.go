@@ -5,21 +5,32 @@ import (
 	"fmt"
 	"os"
 	"regexp"
+	"strings"
 
 	"sigs.k8s.io/yaml"
 )
 
-// writeGates writes the name and the newest default of each feature gate.
-func writeGates(out *bufio.Writer, path string) {
+// writeGates writes the name and the newest default of each feature gate. A component stays compatible with the previous release
+// unless a flag says otherwise, so a default that needs this release as the minimum does not count.
+func writeGates(out *bufio.Writer, path, release string) {
 	text, err := os.ReadFile(path)
 	check(err)
 	var gates []struct {
 		Name           string
-		VersionedSpecs []struct{ Default bool }
+		VersionedSpecs []struct {
+			Default                 bool
+			MinCompatibilityVersion string
+		}
 	}
 	check(yaml.Unmarshal(text, &gates))
 	for _, gate := range gates {
-		fmt.Fprintln(out, word(gate.Name), gate.VersionedSpecs[len(gate.VersionedSpecs)-1].Default)
+		isOn := false
+		for _, spec := range gate.VersionedSpecs {
+			if !strings.HasPrefix(release, spec.MinCompatibilityVersion+".") {
+				isOn = spec.Default
+			}
+		}
+		fmt.Fprintln(out, word(gate.Name), isOn)
 	}
 }
 

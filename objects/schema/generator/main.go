@@ -31,7 +31,7 @@ func main() {
 	}
 	if len(os.Args) == 2 && os.Args[1] == "gates" {
 		fmt.Fprintf(out, "# The feature gates of Kubernetes %s with their defaults, generated.\n", release)
-		writeGates(out, filepath.Join(root, "test/compatibility_lifecycle/reference/versioned_feature_list.yaml"))
+		writeGates(out, filepath.Join(root, "test/compatibility_lifecycle/reference/versioned_feature_list.yaml"), release)
 		writeClientGates(out, filepath.Join(moduleDir("k8s.io/client-go@v0"+release[1:]), "features/known_features.go"))
 		check(out.Flush())
 		return

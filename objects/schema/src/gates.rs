@@ -15,6 +15,11 @@ pub fn find_default(name: &str) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     #[test]
+    fn gate_is_off_if_its_default_needs_a_higher_minimum_compatibility_version() {
+        assert_eq!(super::find_default("DRAFractionalCapacityRange"), Some(false));
+    }
+
+    #[test]
     fn generated_facts_are_of_the_release_that_engram_reports() {
         let release = values::release::VERSION.replace('v', "Kubernetes ");
         for facts in [super::GATES, crate::facts::BUILT_IN, include_str!("../facts/roles")] {
