@@ -11,6 +11,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::{Stream, StreamExt as _};
 use openraft::storage::EntryResponder;
@@ -50,11 +51,17 @@ pub(crate) struct Flusher {
     apply: ApplyTask,
     engine: Arc<RwLock<Arc<dyn Engine>>>,
     blocking: BlockingRunner,
+    is_running: Arc<AtomicBool>,
 }
 
 impl Flusher {
     pub(crate) fn new(apply: ApplyTask, engine: Arc<dyn Engine>, blocking: BlockingRunner) -> Self {
-        Self { apply, engine: Arc::new(RwLock::new(engine)), blocking }
+        Self { apply, engine: Arc::new(RwLock::new(engine)), blocking, is_running: Arc::default() }
+    }
+
+    /// Returns whether a flush that openraft has started is still running.
+    pub(crate) fn is_running(&self) -> bool {
+        self.is_running.load(Ordering::Relaxed)
     }
 
     /// Makes the applied state durable and returns a log position up to which the state is
@@ -210,7 +217,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     async fn build_snapshot(
         &mut self,
     ) -> io::Result<openraft::alias::SnapshotOf<TypeConfig, SnapshotData>> {
+        self.flusher.is_running.store(true, Ordering::Relaxed);
+        // An error stops the member.
         let meta = self.flusher.flush().await?;
+        self.flusher.is_running.store(false, Ordering::Relaxed);
         let snapshot = SnapshotData::Local(self.copies.clone());
         Ok(openraft::Snapshot { meta, snapshot })
     }

@@ -154,12 +154,18 @@ fn current_retention(core: &Core, join: &JoinProgress) -> Retention {
     retention
 }
 
+/// The applied bytes and entries at the last request for a flush, and the time of that request.
+struct FlushMark {
+    bytes: u64,
+    entries: u64,
+    at: Instant,
+}
+
 /// Flushes the state and purges the log periodically. Runs as a single task until the member stops.
 pub(crate) async fn run(core: Arc<Core>) {
     let mut growth = Growth::default();
-    let mut flushed_bytes = 0;
-    let mut flushed_entries = 0;
-    let mut flushed_at = Instant::now();
+    let started_at = Instant::now();
+    let mut flushed = FlushMark { bytes: 0, entries: 0, at: started_at };
     // The largest size of the state since the last flush.
     let mut peak_bytes = 0;
     let mut join = JoinProgress::default();
@@ -177,7 +183,7 @@ pub(crate) async fn run(core: Arc<Core>) {
             return;
         }
         // A flush counts from the poll after its request, when its files normally exist.
-        core.counters.flushed_bytes.store(flushed_bytes, Ordering::Relaxed);
+        core.counters.flushed_bytes.store(flushed.bytes, Ordering::Relaxed);
         let bytes = core.counters.bytes.load(Ordering::Relaxed);
         let entries = core.counters.entries.load(Ordering::Relaxed);
         let Some(applied) = core.applied_log_id() else { continue };
@@ -190,30 +196,31 @@ pub(crate) async fn run(core: Arc<Core>) {
         let reuse_cut = if saves_space { cut_for_reuse(&core).min(applied.index) } else { 0 };
         purge_log(&core, &growth, retention, reuse_cut).await;
         let state_bytes = core.reader.sizes().in_use_bytes;
-        peak_bytes = state_bytes.max(peak_bytes);
+        let is_peak_lost = flushed.at == started_at && may_have_compacted_rows(&core);
+        peak_bytes = if is_peak_lost { u64::MAX } else { state_bytes.max(peak_bytes) };
         // A flush releases a part of the reserve, which the program that fills the disk then takes.
         let may_wait = core.space.is_full() && !has_freed_space(&core, peak_bytes - state_bytes);
         let needs_space = needs_space_of_deleted_rows(&core);
         core.flusher.set_saving_space(needs_space).await;
-        let is_quiet = bytes - flushed_bytes < QUIET_BYTES
-            && entries - flushed_entries < retention.keep_entries
+        let is_quiet = bytes - flushed.bytes < QUIET_BYTES
+            && entries - flushed.entries < retention.keep_entries
             && peak_bytes - state_bytes < FREED_BYTES_MIN
             && !needs_space;
         let interval = retention.flush_interval * if is_quiet { QUIET_INTERVALS } else { 1 };
-        let flushed_index = core.flushed_and_purged().map_or(0, |(flushed, _)| flushed);
-        let due = bytes - flushed_bytes >= retention.flush_bytes
+        let flushed_index = core.flushed_and_purged().map_or(0, |(index, _)| index);
+        let due = bytes - flushed.bytes >= retention.flush_bytes
             || flushed_index < reuse_cut
-            || flushed_at.elapsed() >= interval && !may_wait;
+            || flushed.at.elapsed() >= interval && !may_wait;
         // openraft drops a request that arrives during a flush, so only its index is reliable.
         let is_useful = flushed_index < applied.index
             // A compaction goes on removing rows after its entry is flushed.
             || has_freed_space(&core, peak_bytes - state_bytes)
             // Only a flush resumes the merges that a snapshot or a restart has interrupted.
             || needs_space;
-        if !due || !is_useful {
+        if !due || !is_useful || core.flusher.is_running() {
             continue;
         }
-        (flushed_bytes, flushed_entries, flushed_at) = (bytes, entries, Instant::now());
+        flushed = FlushMark { bytes, entries, at: Instant::now() };
         peak_bytes = state_bytes;
         if core.raft.trigger().snapshot().await.is_err() {
             return;
@@ -254,6 +261,11 @@ fn cut_for_reuse(core: &Core) -> u64 {
 fn has_freed_space(core: &Core, freed_bytes: u64) -> bool {
     freed_bytes >= FREED_BYTES_MIN
         && core.reader.physically_compacted_revision() >= core.reader.compacted_revision()
+}
+
+/// Returns whether a full member must assume that a compaction before its start has freed space.
+fn may_have_compacted_rows(core: &Core) -> bool {
+    core.space.is_full() && core.reader.compacted_revision() > store::Revision(0)
 }
 
 /// Removes the part of a snapshot whose transfer was abandoned.

@@ -1,10 +1,14 @@
 //! Tests the compression of batches, and counts the flushes of a quiet member.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use engram_raft::tasks::{SCHEDULER, Scheduler, ThreadStep};
 use engram_raft::types::{Payload, entry_from_message};
 use engram_raft::{DiskBudget, PipelineLimits};
+use futures::future::BoxFuture;
 use prost::Message as _;
 use proto::etcdserverpb::CompactionRequest;
 use raft_proto::log;
@@ -146,4 +150,63 @@ async fn idle_member_flushes_only_while_it_needs_the_space_of_deleted_rows() {
         sleep_virtual(Duration::from_secs(700)).await;
         assert_eq!(engine.persisted(Space::Meta, b"marker").expect("reads").is_some(), is_disk_low);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_member_flushes_once_after_a_restart_to_remove_compacted_rows() {
+    let mut cluster = TestCluster::started(1).await;
+    cluster.put(0, "key", "v").await.expect("accepted");
+    let compaction = CompactionRequest { revision: 2, physical: false };
+    let request = Some(log::command::Request::Compaction(compaction));
+    cluster.consensus(0).propose(log::Command { header: None, request }).await.expect("accepted");
+    cluster.stop(0).await;
+    cluster.start(0).await.expect("starts");
+    let full = DiskBudget { growth_bytes: 0, follow_bytes: 0, ..DiskBudget::UNLIMITED };
+    cluster.consensus(0).set_disk_budget(full);
+    let engine = cluster.nodes[0].engines.current();
+    for (marker, is_flushed) in [(b"one", true), (b"two", false)] {
+        let mut batch = WriteBatch::new();
+        batch.put(Space::Meta, marker.to_vec(), vec![1]);
+        engine.write(batch).expect("writes");
+        sleep_virtual(Duration::from_secs(700)).await;
+        assert_eq!(engine.persisted(Space::Meta, marker).expect("reads").is_some(), is_flushed);
+    }
+}
+
+/// While the flag is set, blocking work runs after five seconds, and returns after five more.
+struct SlowDisk(AtomicBool);
+
+impl Scheduler for SlowDisk {
+    fn adopt(self: Arc<Self>, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        Box::pin(SCHEDULER.scope(self as Arc<dyn Scheduler>, task))
+    }
+
+    fn delay(&self, step: ThreadStep) -> Option<Duration> {
+        let is_slow = step == ThreadStep::Blocking && self.0.load(Ordering::Relaxed);
+        is_slow.then_some(Duration::from_secs(10))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_member_repeats_a_flush_that_was_requested_during_another() {
+    let mut cluster = TestCluster::new(1);
+    cluster.nodes[0].config.retention.flush_bytes = 1000;
+    let disk = Arc::new(SlowDisk(AtomicBool::new(false)));
+    SCHEDULER.scope(Arc::clone(&disk) as Arc<dyn Scheduler>, cluster.start_all()).await;
+    sleep_virtual(Duration::from_secs(700)).await;
+    let (member, engine) = (cluster.consensus(0), cluster.nodes[0].engines.current());
+    let read_state = || engine.persisted(Space::Meta, b"state").expect("reads");
+    let before = (member.metrics().flushed_index, read_state());
+
+    disk.0.store(true, Ordering::Relaxed);
+    cluster.put(0, "first", &"v".repeat(2000)).await.expect("accepted");
+    eventually("a flush", || (read_state() != before.1).then_some(())).await;
+    disk.0.store(false, Ordering::Relaxed);
+    cluster.put(0, "second", &"v".repeat(2000)).await.expect("accepted");
+    sleep_virtual(Duration::from_secs(1)).await;
+    assert_eq!(member.metrics().flushed_index, before.0, "the first flush has not returned");
+
+    let applied_index = member.metrics().applied_index;
+    sleep_virtual(Duration::from_secs(40)).await;
+    assert_eq!(member.metrics().flushed_index, applied_index);
 }
