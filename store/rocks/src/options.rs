@@ -198,3 +198,18 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
     family.set_block_based_table_factory(&table);
     family
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn growth_that_saves_space_does_not_overflow_and_leaves_one_upper_level() {
+        let state_bytes: u64 = 8 << 30;
+        let levels = RocksOptions::default().history_levels(true, state_bytes);
+        let growth = levels.growth as u64;
+        // `PickSizeBasedIntraL0Compaction` multiplies the size of level 0 by twice the growth.
+        assert!(state_bytes.checked_mul(2 * growth).is_some(), "{growth} overflows");
+        assert!(state_bytes / growth <= levels.first_bytes, "{growth} adds a level");
+    }
+}
