@@ -30,6 +30,7 @@ mod random;
 mod reserve;
 mod spans;
 
+pub use accept::AcceptLoop;
 pub use api::connection_info::ConnectionInfo;
 pub use api::enable_overview;
 pub use api::http::{GATEWAY_PATHS, GatewayPath, ProbeCheck, fuzz_gateway, serve_remote_console};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use server::tls::TlsSide;
-use server::{Member, ReservedAddress};
+use server::{AcceptLoop, Member, ReservedAddress};
 use system::file_limit;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -26,8 +26,8 @@ impl Peers {
     ) -> Result<Self> {
         let runtime = member.consensus().runtime();
         let _runtime_guard = runtime.enter();
-        let connections = file_limit::peer_connections_max();
-        let listeners = ports.into_iter().map(|port| port.listen_with(tls, connections));
+        let connections = AcceptLoop::new(file_limit::peer_connections_max());
+        let listeners = ports.into_iter().map(|port| port.listen_with(tls, &connections));
         let listeners =
             listeners.collect::<Result<Vec<_>, _>>().context("cannot listen for peers")?;
         for url in &member.config().listen_peer_urls {

@@ -15,7 +15,9 @@ use futures::future::OptionFuture;
 use server::clock::SystemClock;
 use server::config::{Endpoint, ServerConfig, SocketOptions};
 use server::tls::{Tls, TlsSide};
-use server::{ClientThreads, Listener, Member, MemberParts, Reserve, ReservedAddress, SelfRepair};
+use server::{
+    AcceptLoop, ClientThreads, Listener, Member, MemberParts, Reserve, ReservedAddress, SelfRepair,
+};
 use store::StorageError;
 use store::engine::{Engine, Engines as _};
 use system::signals::{ShutdownSignals, mark_restarting};
@@ -255,8 +257,11 @@ impl MemberProcess {
         let reserved = self.connections_reserved + file_limit::tables_max() as usize;
         let limit = file_limit::connections_max().saturating_sub(reserved);
         let clients_tls = ports.tls.clients.clone();
-        let listen = |ports, purpose| listen(ports, purpose, clients_tls.as_ref(), limit);
-        let metrics = listen(ports.metrics, "metrics")?;
+        // Probes have their own share, so that too many clients do not cause a restart.
+        let probes = if ports.metrics.is_empty() { 0 } else { limit / 8 };
+        let [probes, shared] = [probes, limit - probes].map(AcceptLoop::new);
+        let listen = |ports, purpose, limit| listen(ports, purpose, clients_tls.as_ref(), limit);
+        let metrics = listen(ports.metrics, "metrics", &probes)?;
         listeners.spawn(server::serve_metrics(Arc::clone(member), metrics));
         tokio::select! {
             ready = member.ready() => if let Err(error) = ready {
@@ -277,8 +282,8 @@ impl MemberProcess {
                 end = wait_for_shutdown_reason(member, self.has_parent, signals) => return end,
             }
         }
-        let clients = listen(ports.clients, "clients")?;
-        let http = listen(ports.http, "clients")?;
+        let clients = listen(ports.clients, "clients", &shared)?;
+        let http = listen(ports.http, "clients", &shared)?;
         let clients = server::serve_clients(Arc::clone(member), clients, threads.runtimes());
         listeners.spawn(clients);
         if !http.is_empty() {
@@ -463,9 +468,9 @@ fn listen(
     ports: Vec<ReservedAddress>,
     purpose: &str,
     tls: Option<&Arc<TlsSide>>,
-    connections_max: usize,
+    connections: &AcceptLoop,
 ) -> Result<Vec<Listener>> {
-    let listeners = ports.into_iter().map(|port| port.listen_with(tls, connections_max));
+    let listeners = ports.into_iter().map(|port| port.listen_with(tls, connections));
     listeners.collect::<Result<_, _>>().with_context(|| format!("cannot listen for {purpose}"))
 }
 

@@ -114,3 +114,25 @@ async fn pprof_pages_exist_only_when_enabled_and_report_unsupported_profiles() {
         assert_eq!(page(off.port, path).await.0, 404, "{path}");
     }
 }
+
+#[tokio::test]
+async fn tables_and_all_client_urls_share_the_file_limit() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let spec = MemberSpec::single(&folder.path().join("data"), free_ports()).with_log();
+    let script = "ulimit -n 256 && exec \"$0\" server \"$@\"";
+    let mut shell = command(Path::new("/bin/sh"), &["-c", script]);
+    let ports = [spec.port, spec.port + 100];
+    let urls = ports.map(|port| format!("http://127.0.0.1:{port}")).join(",");
+    shell.arg(engram()).args(spec.flags()).arg(format!("--listen-client-urls={urls}"));
+    let child = shell.spawn().expect("it starts");
+    let _member = Server::once_logged(child, spec.port, READY).await;
+
+    let mut files = spec.data_dir.join("member/state/1").read_dir().expect("lists").flatten();
+    let file = files.find(|it| it.file_name().to_string_lossy().starts_with("OPTIONS-"));
+    let options = std::fs::read_to_string(file.expect("saved options").path()).expect("reads");
+    assert!(options.contains("max_open_files=32\n"), "{options}");
+
+    let _clients = futures::future::join_all((0..128).map(|index| connect(ports[index % 2]))).await;
+    let line = wait_for_log_line(&spec.log(), &["the limit on connections is reached"]).await;
+    assert!(line.contains("\"limit\":96"), "{line}");
+}

@@ -17,8 +17,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The minimum interval between log warnings that the connection limit is reached.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Accepts the connections of one listener, up to a limit.
-#[derive(Debug)]
+/// Accepts the connections of one listener, up to a limit. Clones share that limit, and each keeps
+/// one permit while it waits for a client.
+#[derive(Debug, Clone)]
 pub struct AcceptLoop {
     permits: Arc<Semaphore>,
     connections_max: usize,

@@ -75,7 +75,7 @@ pub(crate) fn clients(
 /// Accepts connections and distributes them round-robin over the runtimes. Returns, closing the
 /// port, when the receiver of the connections is closed.
 async fn accept_round_robin(listener: Listener, acceptors: Arc<[(Handle, Acceptor)]>) {
-    let mut connections = AcceptLoop::new(listener.connections_max);
+    let mut connections = listener.connections.clone();
     for (runtime, acceptor) in acceptors.iter().cycle() {
         let Some((stream, slot)) = acceptor.next(&listener, &mut connections).await else { return };
         let Ok(stream) = stream.detach() else { continue };
@@ -117,7 +117,7 @@ impl Acceptor {
     /// Accepts connections on the current runtime. Returns, closing the port, when the receiver of
     /// the connections is closed.
     async fn accept_loop(self, listener: Listener) {
-        let mut connections = AcceptLoop::new(listener.connections_max);
+        let mut connections = listener.connections.clone();
         while let Some((stream, slot)) = self.next(&listener, &mut connections).await {
             let (acceptor, tls) = (self.clone(), listener.tls.clone());
             let plain = listener.plain;

@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use accept::AcceptLoop;
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, Type};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
@@ -164,10 +165,10 @@ impl ReservedAddress {
     /// *Errors*: includes a port that another process has taken in the meantime, and a URL that
     /// requires TLS.
     pub fn listen(self) -> io::Result<Listener> {
-        self.listen_with(None, usize::MAX)
+        self.listen_with(None, &AcceptLoop::new(usize::MAX))
     }
 
-    /// Starts listening. At most `connections_max` connections are open at a time; further
+    /// Starts listening. All listeners with the same `connections` share its limit; further
     /// connections wait in the kernel's backlog. Must be called on a tokio runtime.
     ///
     /// *Errors*: includes a port that another process has taken in the meantime, and a TLS URL
@@ -175,7 +176,7 @@ impl ReservedAddress {
     pub fn listen_with(
         self,
         tls: Option<&Arc<TlsSide>>,
-        connections_max: usize,
+        connections: &AcceptLoop,
     ) -> io::Result<Listener> {
         if self.secure && tls.is_none() {
             return Err(io::Error::other(format!("{} has no certificate", self.url)));
@@ -195,7 +196,7 @@ impl ReservedAddress {
             tls: tls.filter(|_| self.secure).cloned(),
             url: self.url,
             filter: self.filter,
-            connections_max,
+            connections: connections.clone(),
             _file: file.map(SocketFile),
         })
     }
@@ -212,7 +213,7 @@ pub struct Listener {
     /// The URL that the listener was bound for.
     pub(crate) url: String,
     /// The limit on open connections.
-    pub(crate) connections_max: usize,
+    pub(crate) connections: AcceptLoop,
     filter: Option<Arc<dyn ConnectionFilter>>,
     _file: Option<SocketFile>,
 }
