@@ -44,7 +44,7 @@ image() {
 }
 
 shell_files() {
-  make_image "$work/shell.tar" shell busybox program:{bash,catatonit,curl,dig,getent,nc.openbsd}
+  make_image "$work/shell.tar" shell busybox program:{bash,catatonit,curl,dig,getent,nc.openbsd,nsenter}
   tar -xOf "$work/shell.tar" layer.tar | tar -x
   # Debian's busybox shell prefers its own tools to those in PATH, and its nc lacks flags that the tests use.
   ln -sf /usr/local/bin/bash bin/sh
@@ -68,6 +68,7 @@ cp "$(type -P agnhost)" "$folder"
 layer shell shell_files
 layer agnhost agnhost_files
 layer nonewprivs install -m 6755 "$(type -P nonewprivs)" usr/local/bin
+layer hostpathplugin cp "$(type -P hostpathplugin)" .
 layer etcd cp "$(type -P etcd)" usr/local/bin
 layer sample-apiserver cp "$(type -P sample-apiserver)" .
 
@@ -78,6 +79,7 @@ image glibc-dns-testing '{"Cmd": ["sh"]}' shell
 image nginx '{"Cmd": ["catatonit", "--", "httpd", "-f"]}' shell
 image agnhost '{"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}' shell agnhost
 image nonewprivs '{"Cmd": ["nonewprivs"]}' shell nonewprivs
+image hostpathplugin '{"Cmd": ["sh"]}' shell hostpathplugin
 image etcd '{"Cmd": ["etcd"]}' shell etcd
 image sample-apiserver '{"Entrypoint": ["/sample-apiserver"]}' shell sample-apiserver
 for animal in nautilus kitten; do

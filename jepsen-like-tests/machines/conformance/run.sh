@@ -24,7 +24,7 @@ done
 [[ -z $from || (-x $from && $servers != 0) ]] || refuse "--from takes the path of a binary, and needs --servers"
 [[ $limit =~ ^[1-9][0-9]*[smh]$ ]] || refuse "--limit takes a duration such as 90s or 7m"
 [[ $sides =~ ^(ours|real|ours\ real)$ ]] || refuse "--sides takes ours or real"
-[[ $set =~ ^(conformance|extended)$ ]] || refuse "--set takes conformance or extended"
+[[ $set =~ ^(conformance|extended|workloads)$ ]] || refuse "--set takes conformance, extended or workloads"
 
 list_conformance() { cat "$home/names"; }
 
@@ -34,6 +34,17 @@ list_extended() {
   # StorageVersionAPI is off by default too, but its test lacks that label.
   local left_out='/^(Conformance|Slow|Serial|Disruptive|Feature:(OffByDefault|StorageVersionAPI))$/'
   "$home/bin/e2e.test" -names -labels "$groups && !$left_out" | grep -vF '[Provider:' | sort
+}
+
+# Lists the tests of kubectl, scheduling, volumes, networks and devices. docs/compatibility/conformance.md explains the exclusions.
+list_workloads() {
+  local groups='/^sig-(cli|scheduling|storage|network)$/ || DRA'
+  local features='OffByDefault|IPv6DualStack|KubeProxyNFAcct|LoadBalancer|LocalhostNodePorts|NetworkPolicy|Networking-.*'
+  features+='|PerformanceDNS|SCTPConnectivity|StorageProvider'
+  local volumes='Driver: (csi|iscsi|nfs)|PersistentVolumes NFS|DynamicProvisioner External|Volume metrics (Ephemeral|PVC) '
+  volumes+='|LocalVolumeType: (block|dir-|tmpfs)|loopback local block|In-tree Volumes.*Slow'
+  "$home/bin/e2e.test" -names -labels "($groups) && !/^(Conformance|Disruptive|Feature:($features))$/" |
+    grep -vE "\[Provider:|$volumes" | sort
 }
 
 # For each chosen test, its last results: our state, the real one's state, our log, the name. A missing result is `none`.
@@ -66,10 +77,11 @@ report() {
     $1 == "passed" { passed++; next }
     $1 == "none" { missing++; next }
     $2 == "passed" || $2 == "none" { failed++; print "FAILED (real: " $2 "): " $4 "\n  " results "/ours/" $3; next }
+    $1 == "skipped" && $2 == "skipped" { skipped++; print "skips itself on both: " $4; next }
     { neither++; print "passes on neither: " $4 }
     END {
       if (missing) print "FAILED: " missing " tests have no result; see " results "/ours/ginkgo.log, or go on with --resume"
-      printf "conformance: of %d tests, %d pass on neither control plane\n", NR, neither
+      printf "conformance: of %d tests, %d pass on neither control plane, and %d more skip themselves\n", NR, neither, skipped
       printf "suite conformance: %d passed, %d failed\n", passed, failed + missing
       # A node that runs nothing fails on both sides.
       if (neither > 5 + NR / 50) { print "FAILED: so many pass on neither that the node or the images are at fault"; exit 1 }
@@ -83,6 +95,11 @@ if [ "$mode" != report ]; then
     exit
   fi
   "$here/../../../build/fetch.sh" conformance
+  if [ "$set" = workloads ]; then
+    # The containerd of Debian 12 cannot give devices to containers.
+    "$here/../../../build/fetch.sh" containerd-2
+    PATH=$home/../containerd-2:$PATH
+  fi
 fi
 work=$(mktemp -d) results=$(realpath -m "$results")
 trap 'rm -rf "$work"' EXIT
