@@ -28,6 +28,7 @@ use super::folder::{LocalServer, ServerFolder, ServerPhase, ServerState};
 use super::maintenance::replace::{self, Membership};
 use super::maintenance::workspace;
 use super::management::{CallError, client};
+use super::parts::ServerParts;
 use super::probe::ServerPorts;
 use super::settings::ServerRecord;
 use super::setup::{ServerLaunch, find_running, report_unchanged};
@@ -175,6 +176,13 @@ impl Joiner {
         grant.keyring.save(&local.folder.0)?;
         if let Some(settings) = grant.settings.as_ref().filter(|it| **it != offer.settings) {
             local.state.given.receive(settings)?;
+            ServerParts::check_with_node(&mut local).with_context(|| {
+                format!(
+                    "the cluster's settings have just changed, so the join is unfinished (repeat \
+                     it with other flags, or run `engram cluster remove {}` on a server)",
+                    self.server.name
+                )
+            })?;
             local.save()?;
         }
         save_identity(&local.folder, &grant).context("cannot create the store's folder")?;
