@@ -1,7 +1,7 @@
 //! Keeps the settings of the servers equal: compares them, records them, and changes them.
 //!
 //! The `command` restarts one server at a time, each in a `trial` of the new settings. The `record`
-//! is written last, so it only ever has settings with which all servers were ready.
+//! is written last, so it only ever has values with which all servers were ready.
 
 mod command;
 mod origins;

@@ -1,6 +1,6 @@
 //! The record of the cluster's settings, which is encrypted with the cluster's key for Secrets.
 //!
-//! Invariant: settings are recorded only if all voters run with them. The record therefore never
+//! Invariant: a value is recorded only if all voters run with it. The record therefore never
 //! chooses between servers, and it is first written when all of them support it.
 
 use std::sync::Arc;
@@ -55,14 +55,17 @@ pub(crate) async fn find_agreed(context: &ServerContext) -> Result<Option<Shared
 
 /// Returns the settings for a joining server: those on which the running voters agree, since a dead
 /// voter keeps the record from changing. Otherwise they are the record, or else this server's.
+/// A recorded value counts only while a running voter has it.
 pub(crate) async fn select_for_joiner(context: &ServerContext) -> Result<SharedSettings> {
     let store = context.store()?;
     let running = context.settings.running.shared();
     update(&context.local, &store, &running).await?;
-    let live = Vec::from_iter(list_running(&context.local, &store).await?.into_iter().flatten());
+    let all = list_running(&context.local, &store).await?;
+    let mut live = Vec::from_iter(all.into_iter().flatten());
+    live.sort_by_key(|it| *it != running);
     match SharedSettings::find_common(&live) {
         Some(common) => Ok(common),
-        None => Ok(find_agreed(context).await?.unwrap_or(running)),
+        None => Ok(find_agreed(context).await?.unwrap_or(running).replace_outdated(&live)),
     }
 }
 
@@ -82,7 +85,11 @@ pub(super) async fn update(
     let mut agreed = None;
     if recorded.as_ref() != Some(candidate) {
         let all = Option::<Vec<_>>::from_iter(list_running(local, store).await?);
-        agreed = all.and_then(|all| SharedSettings::find_common(&all));
+        // One lasting difference must not keep another setting, such as a removed token, recorded.
+        agreed = all.and_then(|all| {
+            SharedSettings::find_common(&all)
+                .or_else(|| recorded.as_ref().map(|it| it.replace_agreed(&all)))
+        });
     }
     let Some(settings) = agreed.as_ref().or(recorded.as_ref()) else { return Ok(()) };
     if recorded.as_ref() == Some(settings) && sealed.key == key.name {

@@ -27,7 +27,7 @@ pub(crate) type FlagValues = BTreeMap<String, Vec<String>>;
 const BYTES_MAX: usize = 1 << 20;
 const SINGLE_VALUES: [&str; 3] = ["backup-public-key", "backup-url", "certificate-lifetime"];
 const NAME_LISTS: [&str; 2] = ["disable", "tls-san"];
-const FLAG_LISTS: [&str; 3] = ["apiserver-arg", "controllers-arg", "store-arg"];
+pub(crate) const FLAG_LISTS: [&str; 3] = ["apiserver-arg", "controllers-arg", "store-arg"];
 /// The flags of the parts that describe one machine, or name a key that must stay on it.
 const MACHINE_FLAGS: [&str; 11] = [
     "advertise-port",
@@ -129,6 +129,30 @@ impl SharedSettings {
             common.0.remove(name);
         }
         Some(common)
+    }
+
+    /// Replaces each value for which all of `current` have the same other value.
+    pub(crate) fn replace_agreed(&self, current: &[Self]) -> Self {
+        self.replace_from(current.first(), |name| {
+            current.iter().all(|it| it.0.get(name) == current[0].0.get(name))
+        })
+    }
+
+    /// Replaces each value that none of `current` has with the value of the first of them.
+    pub(crate) fn replace_outdated(&self, current: &[Self]) -> Self {
+        self.replace_from(current.first(), |name| {
+            current.iter().all(|it| it.0.get(name) != self.0.get(name))
+        })
+    }
+
+    fn replace_from(&self, source: Option<&Self>, is_replaced: impl Fn(&str) -> bool) -> Self {
+        let mut updated = self.clone();
+        let Some(source) = source else { return updated };
+        for name in self.list_differences(source).into_iter().filter(|name| is_replaced(name)) {
+            updated.0.remove(name);
+            updated.0.extend(source.0.get(name).map(|it| (name.to_owned(), it.clone())));
+        }
+        updated
     }
 
     /// Describes the value of a setting, without secrets.
