@@ -136,6 +136,13 @@ impl ApplySettings {
         );
         for (server, report) in survey(local).await? {
             ensure!(report.running == target, "{} has got other settings meanwhile", server.name);
+            // An interrupted command may have left the server on trial, so the plan has skipped it.
+            ensure!(
+                report.is_settled,
+                "{} is not ready, and may return to its earlier settings: repeat the command once \
+                 it is ready",
+                server.name
+            );
             report.describe_warnings(&server.name).iter().for_each(|it| help::print_error(it));
         }
         if !self.confirm.dry_run
