@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use controllers::joining::ClusterApi;
 use serde::{Deserialize, Serialize};
 use system::signals;
 use tokio::io::AsyncWriteExt as _;
@@ -25,7 +26,9 @@ use crate::shared_settings::SharedSettings;
 pub(crate) const CHECK_CALL: &str = "v1/check-settings";
 pub(crate) const TRY_CALL: &str = "v1/try-settings";
 pub(super) const READY_TIMEOUT: Duration = Duration::from_secs(300);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const TRIAL_FILE: &str = "trial.json";
+const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases?limit=1";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TrialRequest {
@@ -110,13 +113,28 @@ pub(crate) fn supervise(context: &Arc<ServerContext>) -> Result<()> {
     let changing = Arc::clone(&context.settings.changing).try_lock_owned()?;
     let own = Arc::clone(context);
     context.spawn(async move {
-        let ready = timeout(READY_TIMEOUT, own.wait_for(StartStage::Ready)).await;
-        ready.ok().context("the server was not ready within five minutes")?;
+        let ready = timeout(READY_TIMEOUT, wait_until_usable(&own)).await;
+        ready.ok().context("the server was not ready within five minutes")??;
         let LocalServer { folder, state } = &own.local;
         update_state(folder, |saved| saved.given.received = state.given.received.clone())?;
         drop(changing);
         Ok(())
     });
+    Ok(())
+}
+
+/// Waits until the server is ready, and serves Leases. Without them, the controllers would move to
+/// other servers, and stop only when the change has reached the last one.
+async fn wait_until_usable(context: &ServerContext) -> Result<()> {
+    context.wait_for(StartStage::Ready).await;
+    if context.local.state.cluster.store_only {
+        return Ok(());
+    }
+    let api = ClusterApi::open(&context.local.folder.pki().admin_kubeconfig(), None).await?;
+    while let Err(error) = api.get(LEASES).await {
+        ensure!(error.is_temporary(), "it serves no Leases, which the controllers need: {error}");
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
     Ok(())
 }
 
