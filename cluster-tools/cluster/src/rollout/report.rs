@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
+use server::limits::QUOTA_BYTES_DEFAULT;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 
@@ -60,7 +61,7 @@ impl SettingsReport {
         }
     }
 
-    pub(super) async fn fetch(local: &LocalServer, server: &ServerRecord) -> Result<Self> {
+    pub(crate) async fn fetch(local: &LocalServer, server: &ServerRecord) -> Result<Self> {
         let fetching = async {
             let call = local.call::<Self>(server.api_address(), REPORT_CALL, &());
             let report = timeout(2 * CONNECT_TIMEOUT, call).await??;
@@ -85,11 +86,9 @@ impl SettingsReport {
 
     /// Rejects a new quota with which the server would be ready, but accept no writes.
     pub(super) fn check_quota(&self, target: &SharedSettings) -> Result<()> {
-        let [old, new] =
-            [&self.running, target].map(|it| it.describe("store-arg=quota-backend-bytes"));
-        let is_full = new.parse().is_ok_and(|bytes| (1..=self.stored_bytes).contains(&bytes));
+        let [old, new] = [&self.running, target].map(read_quota);
         ensure!(
-            old == new || !is_full,
+            old == new || new.is_none_or(|bytes| bytes > self.stored_bytes),
             "the quota must exceed the {} bytes in use",
             self.stored_bytes
         );
@@ -111,6 +110,13 @@ impl SettingsReport {
         warnings.extend(incomplete.map(|error| format!("On {name}, {error}.")));
         warnings
     }
+}
+
+/// Returns the store's quota in bytes, or `None` if it is turned off or invalid.
+fn read_quota(settings: &SharedSettings) -> Option<u64> {
+    const NAME: &str = "store-arg=quota-backend-bytes";
+    let bytes = settings.0.get(NAME).map_or(Ok(0), |_| settings.describe(NAME).parse::<u64>());
+    bytes.ok().map(|it| if it == 0 { QUOTA_BYTES_DEFAULT } else { it })
 }
 
 /// Returns the reports of these servers, in their order.
@@ -136,4 +142,37 @@ pub(crate) fn describe_differences(all: &[(&ServerRecord, SharedSettings)]) -> V
         format!("{name} differs: {}.", groups.join("; "))
     };
     names.into_iter().map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_flag(flag: &str) -> SharedSettings {
+        SharedSettings::capture(&[("store-arg".to_owned(), vec![flag.to_owned()])].into())
+    }
+
+    #[test]
+    fn return_to_the_default_quota_is_rejected_if_the_data_exceeds_it() {
+        let running = with_flag("quota-backend-bytes=8000000000");
+        let report = SettingsReport {
+            server_id: String::new(),
+            run_id: 0,
+            is_settled: true,
+            pending: Ok(running.clone()),
+            running,
+            is_edited: false,
+            failure: None,
+            ignored: Vec::new(),
+            stored_bytes: QUOTA_BYTES_DEFAULT + 1,
+        };
+        for (flag, is_allowed) in [
+            ("max-txn-ops=1", false),
+            ("quota-backend-bytes=0", false),
+            ("quota-backend-bytes=-1", true),
+            ("quota-backend-bytes=4000000000", true),
+        ] {
+            assert_eq!(report.check_quota(&with_flag(flag)).is_ok(), is_allowed, "{flag}");
+        }
+    }
 }
