@@ -30,7 +30,7 @@ use super::banner::Banner;
 use super::context::{PROGRESS_INTERVAL, ServerContext, SettingsRun, StartStage};
 use super::deny_list::{self, ServerDenyList};
 use super::folder::{LocalServer, NeedsOperator, RestartRequested, ServerPhase, save_phase};
-use super::maintenance::{doctor, monitor};
+use super::maintenance::{doctor, follow_keys, monitor};
 use super::parts::{KubernetesParts, ServerParts};
 use super::records::{ROOT, StoreClient, server_key, unpack};
 use super::settings::ServerRecord;
@@ -119,7 +119,7 @@ pub(crate) async fn run(
         connections_reserved: limit,
         accepts_restart: true,
         contacts_folder: Some(context.local.folder.0.clone()),
-        cluster_keys: Some(super::maintenance::follow_keys(context.local.clone())),
+        cluster_keys: Some(follow_keys(context.local.clone(), context.settings.running.shared())),
         repair_progress: context.repair.clone(),
         examine: Some(doctor::examine_for_console),
         ..MemberProcess::default()

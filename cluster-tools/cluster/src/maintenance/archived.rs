@@ -11,11 +11,12 @@ use super::backup::Manifest;
 use crate::folder::{LocalServer, ServerFolder};
 use crate::keys::Keyring;
 use crate::roster::Roster;
+use crate::shared_settings::SharedSettings;
 
 /// Returns a function that reads the current keys of a running server.
-pub(crate) fn follow_keys(local: LocalServer) -> server::ReadClusterKeys {
+pub(crate) fn follow_keys(local: LocalServer, running: SharedSettings) -> server::ReadClusterKeys {
     let read = move || -> Result<ClusterKeys> {
-        let manifest = describe(&local)?;
+        let manifest = describe(&local, Some(running.clone()))?;
         Ok(ClusterKeys {
             owner: manifest.keyring.origin().to_owned(),
             content: serde_json::to_vec(&manifest)?,
@@ -24,10 +25,10 @@ pub(crate) fn follow_keys(local: LocalServer) -> server::ReadClusterKeys {
     Arc::new(move || read().map_err(|error| ArchiveError::Unavailable(format!("{error:#}"))))
 }
 
-fn describe(local: &LocalServer) -> Result<Manifest> {
+fn describe(local: &LocalServer, running: Option<SharedSettings>) -> Result<Manifest> {
     let servers =
         Roster::load(&local.folder).map_or(vec![local.state.server.clone()], |it| it.with_former());
-    Manifest::new(local, servers)
+    Manifest::new(local, servers, running)
 }
 
 /// Downloads a point of an archive, and returns it with the keys and settings for it. It blocks.
@@ -39,7 +40,7 @@ pub(super) fn fetch_cluster(
     let archive = open_archive(url, point.key_file.as_deref(), &folder.0)?;
     let all = archive.timelines()?;
     let timeline = Timeline::choose_to_restore(&all, point.timeline.as_deref(), point.target())?;
-    let own = folder.read_server().and_then(|local| describe(&local)).ok();
+    let own = folder.read_server().and_then(|local| describe(&local, None)).ok();
     // A lost head names no owner.
     let is_local = Path::new(url).join("..").canonicalize().is_ok_and(|parent| {
         timeline.head.owner.is_empty() && folder.0.canonicalize().is_ok_and(|it| it == parent)

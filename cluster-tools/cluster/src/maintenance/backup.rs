@@ -32,6 +32,7 @@ use super::survey::Contact;
 use crate::folder::LocalServer;
 use crate::keys::Keyring;
 use crate::records::{StoreClient, unpack};
+use crate::rollout::SettingsReport;
 use crate::settings::{ClusterSettings, ServerRecord};
 use crate::shared_settings::SharedSettings;
 
@@ -101,10 +102,17 @@ impl BackupCommand {
 }
 
 impl Manifest {
-    /// Describes a server's cluster as it is now, without a time and a revision.
-    pub(super) fn new(local: &LocalServer, servers: Vec<ServerRecord>) -> Result<Self> {
+    /// Describes a server's cluster as it is now, without a time and a revision. While the
+    /// configuration file has a mistake, the `running` settings keep its policies in the backup.
+    pub(super) fn new(
+        local: &LocalServer,
+        servers: Vec<ServerRecord>,
+        running: Option<SharedSettings>,
+    ) -> Result<Self> {
         let (given, cluster) = (&local.state.given, local.state.cluster.clone());
-        let resolved = given.resolve_with(&given.read_file().unwrap_or_default());
+        let file = given.read_file();
+        let running = running.filter(|_| file.is_err());
+        let resolved = given.resolve_with(&file.unwrap_or_default());
         Ok(Self {
             version: VERSION,
             created_s: 0,
@@ -112,7 +120,7 @@ impl Manifest {
             cluster,
             servers,
             flags: resolved.merge(None),
-            settings: Some(resolved.shared()),
+            settings: Some(running.unwrap_or_else(|| resolved.shared())),
             keyring: Keyring::load(&local.folder.0)?,
         })
     }
@@ -173,12 +181,14 @@ async fn write(local: &LocalServer, store: &StoreClient, file: &mut File) -> Res
     bbolt::check_trailer(&*file).context("the store sent a damaged snapshot")?;
     let report =
         Contact::make(local, local.state.server.clone()).await.reply.map_err(anyhow::Error::msg)?;
+    let running = SettingsReport::fetch(local, &local.state.server).await.ok().map(|it| it.running);
     if let Err(error) = local.state.given.read_file() {
-        help::print_error(&format!("the backup lacks the configuration file: {error:#}"));
+        let rest = if running.is_some() { ", except for the shared settings in use" } else { "" };
+        help::print_error(&format!("the backup lacks the configuration file{rest}: {error:#}"));
     }
     // Order: the keys are read after the data. A rotation gives a key to all servers before any of
     // them encrypts with it, and never deletes one, so these keys decrypt all of the data.
-    let manifest = Manifest::new(local, report.roster.with_former())?;
+    let manifest = Manifest::new(local, report.roster.with_former(), running)?;
     let manifest = Manifest { created_s, revision: report.revision, ..manifest };
     let mut tail = serde_json::to_vec(&manifest)?;
     tail.resize((tail.len() + FOOTER_BYTES).next_multiple_of(BLOCK_BYTES) - FOOTER_BYTES, b' ');
