@@ -22,6 +22,8 @@ use super::management::client;
 use super::records::StoreClient;
 use super::settings::{ClusterSettings, ServerRecord};
 
+/// The default folder of root.
+pub(crate) const SYSTEM_FOLDER: &str = "/var/lib/engram/cluster";
 const STATE_FILE: &str = "server.json";
 const STATE_VERSION: u64 = 1;
 /// The files that `init` and `join` create before the store member exists, in the order of removal.
@@ -34,7 +36,7 @@ pub(crate) struct ServerFolder(pub(crate) PathBuf);
 impl ServerFolder {
     pub(crate) fn new(given: Option<PathBuf>) -> Result<Self> {
         let is_root = rustix::process::geteuid().is_root();
-        let default = if is_root { "/var/lib/engram/cluster" } else { "engram-cluster" };
+        let default = if is_root { SYSTEM_FOLDER } else { "engram-cluster" };
         let path = std::path::absolute(given.unwrap_or_else(|| default.into()))?;
         // The paths of certificates are passed to flags that take comma-separated lists.
         let is_plain = path.to_str().is_some_and(|text| !text.contains(','));

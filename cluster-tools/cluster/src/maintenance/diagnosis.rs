@@ -79,7 +79,7 @@ impl ClusterStatus {
         findings.pass("servers", format!("{ready_voters} of {voters} servers are ready"));
         advice::add_warnings(local, survey, &mut findings);
         findings.0.extend(store.0);
-        findings.localize(&local.folder);
+        findings.localize(local, survey);
         let (upgrade_next, text) = match findings.has("startup") {
             true => (None, "Fix the settings before you restart a server.".to_owned()),
             false => advice::plan_upgrade(&servers, kubernetes.controllers_leader.as_deref()),
@@ -133,9 +133,12 @@ async fn check_settings(local: &LocalServer, survey: &Survey, findings: &mut Fin
         }
     }
     let mut differences = describe_differences(&all);
-    let advice = "Run `engram cluster settings apply` on a server whose settings are right. Only \
-                  its flag --unset removes a tls-san.";
-    differences.extend((!differences.is_empty()).then(|| advice.to_owned()));
+    let advice = format!(
+        "If the settings of {} are right, run `engram cluster settings apply` here. Otherwise, use \
+         that command on another server. Only its flag --unset removes a tls-san.",
+        local.state.server.name
+    );
+    differences.extend((!differences.is_empty()).then_some(advice));
     findings.warn("settings", differences);
     if !all.is_empty() {
         findings.pass("settings", format!("{} servers have the same shared settings", all.len()));

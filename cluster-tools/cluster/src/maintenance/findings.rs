@@ -2,7 +2,8 @@
 
 use proto::admin::Finding;
 
-use crate::folder::ServerFolder;
+use super::survey::Survey;
+use crate::folder::{LocalServer, SYSTEM_FOLDER, ServerFolder};
 
 /// The store's checks that the checks of the servers replace, because their advice would bypass
 /// `engram cluster`.
@@ -66,27 +67,19 @@ impl Findings {
         }
     }
 
-    /// Points the commands in the advice at the server of this folder.
-    pub(super) fn localize(&mut self, folder: &ServerFolder) {
-        let mut commands = vec![("engram ctl ", "engram ctl --local ".to_owned())];
-        if !ServerFolder::from_environment().is_ok_and(|it| it.0 == folder.0) {
-            let path = format!("'{}'", folder.to_string().replace('\'', r"'\''"));
-            commands[0].1 = format!("engram ctl --local={path} ");
-            // A join belongs on a new machine.
-            for command in [
-                "`engram cluster recover",
-                "`engram cluster run",
-                "`engram cluster remove",
-                "`engram cluster settings",
-                "`engram cluster token",
-            ] {
-                commands.push((command, format!("{command} --data-dir={path}")));
-            }
-        }
+    /// Points each command in the advice at the folder of the server on which it is to run.
+    pub(super) fn localize(&mut self, local: &LocalServer, survey: &Survey) {
+        let is_default = ServerFolder::from_environment().is_ok_and(|it| it.0 == local.folder.0);
+        let own = (!is_default).then(|| quote(&local.folder.to_string()));
+        let find_folder = |name: &str| {
+            let mut others = survey.voters().filter(|it| it.server.id != local.state.server.id);
+            let Some(other) = others.find(|it| it.server.name == name) else { return own.clone() };
+            other.report()?.folder.as_deref().filter(|it| *it != SYSTEM_FOLDER).map(quote)
+        };
+        let flag = own.as_ref().map_or("--local".to_owned(), |path| format!("--local={path}"));
         for text in self.0.iter_mut().flat_map(|it| [&mut it.evidence, &mut it.next]) {
-            for (general, local) in &commands {
-                *text = text.replace(general, local);
-            }
+            let pointed = text.replace("engram ctl ", &format!("engram ctl {flag} "));
+            *text = add_folders(&pointed, find_folder);
         }
     }
 
@@ -99,4 +92,26 @@ impl Findings {
         });
         texts.collect()
     }
+}
+
+/// Adds `--data-dir` to the commands of `engram cluster` in a text. `find_folder` gets the word
+/// that follows a command and "on", which may be the name of a server, or else an empty text.
+fn add_folders(text: &str, find_folder: impl Fn(&str) -> Option<String>) -> String {
+    const PREFIX: &str = "`engram cluster ";
+    let mut parts = text.split(PREFIX);
+    let mut result = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (verb, rest) = part.split_at(part.find([' ', '`']).unwrap_or(part.len()));
+        let place = rest.split_once('`').and_then(|it| it.1.strip_prefix(" on "));
+        let name = place.and_then(|it| it.split([' ', ',']).next()).unwrap_or_default();
+        // A join belongs on a new machine.
+        let folder = find_folder(name.trim_end_matches('.')).filter(|_| verb != "join");
+        let flag = folder.map(|path| format!(" --data-dir={path}")).unwrap_or_default();
+        result += &format!("{PREFIX}{verb}{flag}{rest}");
+    }
+    result
+}
+
+fn quote(path: &str) -> String {
+    format!("'{}'", path.replace('\'', r"'\''"))
 }

@@ -28,6 +28,8 @@ pub(crate) const CALL: &str = "v1/report";
 pub(crate) struct ServerReport {
     pub(super) id: String,
     pub(super) version: String,
+    /// The server's folder, for the commands to run there. A server of 0.3.0 reports none.
+    pub(super) folder: Option<String>,
     pub(super) now_s: i64,
     pub(super) is_ready: bool,
     pub(super) certificate_expiry_s: Option<i64>,
@@ -72,6 +74,7 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
     Ok(ServerReport {
         id: context.local.state.server.id.clone(),
         version: ENGRAM_VERSION.to_owned(),
+        folder: Some(context.local.folder.to_string()),
         now_s: jiff::Timestamp::now().as_second(),
         is_ready: context.has_reached(StartStage::Ready) && !context.shutdown.is_cancelled(),
         certificate_expiry_s: access::certificate_expiry_s(folder),
