@@ -19,6 +19,8 @@ use crate::settings::ServerRecord;
 
 const LEASE: &str =
     "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/kube-controller-manager";
+const COREFILE_EVENTS: &str =
+    "/api/v1/namespaces/default/events?fieldSelector=reason%3DCorefileRejected&limit=50";
 const API_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBES_AT_ONCE: usize = 50;
 const PROBED_NODES_MAX: usize = 100;
@@ -66,6 +68,11 @@ impl KubernetesStatus {
         check_nodes(local, &servers, status.nodes.as_deref().unwrap_or_default(), findings).await;
         match async { timeout(API_TIMEOUT, has_unenforced_policies(&api)).await? }.await {
             Ok(found) => findings.warn("policies", found.then(|| node::POLICY_WARNING.to_owned())),
+            Err(error) => findings.warn("api", [describe_api_error(first, &error)]),
+        }
+        let nodes = status.nodes.as_deref().unwrap_or_default();
+        match async { timeout(API_TIMEOUT, find_rejected_corefile(&api, nodes)).await? }.await {
+            Ok(found) => findings.warn("dns", found),
             Err(error) => findings.warn("api", [describe_api_error(first, &error)]),
         }
         findings.pass("api", format!("{} API servers are ready", servers.len()));
@@ -134,6 +141,21 @@ async fn probe_kubelets(
 async fn has_unenforced_policies(api: &ClusterApi) -> Result<bool> {
     let policies = api.get("/apis/networking.k8s.io/v1/networkpolicies?limit=1").await?;
     Ok(policies["items"][0].is_object() && node::lacks_policy_enforcer(api).await?)
+}
+
+/// Describes a node that has rejected a Corefile, for as long as its event exists.
+async fn find_rejected_corefile(api: &ClusterApi, nodes: &[NodeStatus]) -> Result<Option<String>> {
+    let events = api.get(COREFILE_EVENTS).await?;
+    let mut all = events["items"].as_array().into_iter().flatten();
+    // Others can create events too, so the advice takes no text from them.
+    let node =
+        all.find_map(|it| nodes.iter().find(|node| it["involvedObject"]["name"] == node.name));
+    Ok(node.map(|NodeStatus { name, .. }| {
+        format!(
+            "The node {name} has recently rejected the Corefile in the ConfigMap coredns, and kept \
+             an earlier one: see `kubectl describe node {name}`."
+        )
+    }))
 }
 
 fn summarize_node(node: &Value) -> NodeStatus {
