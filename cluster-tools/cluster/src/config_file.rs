@@ -17,7 +17,9 @@ use system::machine::ThisMachine;
 
 use super::flags::{SettingFlags, SetupFlags};
 use super::settings::ServerRecord;
-use super::shared_settings::{FlagValues, SharedSetting, SharedSettings, drop_shared};
+use super::shared_settings::{
+    FLAG_LISTS, FlagValues, SharedSetting, SharedSettings, drop_shared, name_of,
+};
 
 const DEFAULT_FILE: &str = "/etc/engram/cluster.yaml";
 
@@ -248,6 +250,12 @@ fn parse_file(bytes: &[u8]) -> Result<FlagValues> {
             _ => bail!("the key {key:?} needs text or a list of texts; quote its value"),
         });
         let texts = texts.collect::<Result<Vec<_>>>()?;
+        // Only a value after an equals sign can be masked, so this entry is never shown.
+        let is_split = |text: &String| name_of(text).contains(' ');
+        ensure!(
+            !FLAG_LISTS.contains(&key.as_str()) || !texts.iter().any(is_split),
+            "each entry of {key} must have the form --flag=value"
+        );
         values.insert(
             key.clone(),
             if key.ends_with("-range") { vec![texts.join(",")] } else { texts },
