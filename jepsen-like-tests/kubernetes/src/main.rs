@@ -2,7 +2,7 @@
 //!
 //! Must not know: how a suite works; this file only parses, runs and prints.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -47,9 +47,8 @@ enum Suite {
         /// Request protobuf instead of JSON.
         #[arg(long)]
         protobuf: bool,
-        /// Only the scenarios whose name contains this.
-        #[arg(long)]
-        only: Option<String>,
+        #[command(flatten)]
+        selection: diff::ScenarioSelection,
         #[command(flatten)]
         against: Against,
     },
@@ -178,9 +177,8 @@ enum Suite {
         /// How many random policies of each kind there are.
         #[arg(long, default_value_t = 20)]
         random: usize,
-        /// Only the scenarios whose name contains this.
-        #[arg(long)]
-        only: Option<String>,
+        #[command(flatten)]
+        selection: diff::ScenarioSelection,
         #[command(flatten)]
         against: Against,
     },
@@ -289,21 +287,13 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::Extremes(flags) => extremes::run(&programs, &flags).await,
         Suite::Histories(flags) => histories::run(&programs, &flags).await,
         Suite::Cost(flags) => cost::run(&programs, &flags).await,
-        Suite::Diff { seed, random, manifests, protobuf, only, against } => {
-            let (mut scenarios, mut again) = match &manifests {
-                Some(file) => {
-                    (diff::manifests::from_file(file)?, format!("--manifests {}", file.display()))
-                }
-                None => {
-                    (diff::scenarios(seed, random)?, format!("--seed {seed} --random {random}"))
-                }
-            };
-            scenarios.retain(|it| only.as_ref().is_none_or(|only| it.name.contains(only)));
+        Suite::Diff { seed, random, manifests, protobuf, selection, against } => {
+            let (mut scenarios, mut again) = read_scenarios(manifests.as_deref(), seed, random)?;
+            let is_whole = selection.apply(&mut scenarios)? && manifests.is_none() && !protobuf;
             if protobuf {
                 scenarios.iter_mut().for_each(diff::protobuf::request_protobuf);
                 again += " --protobuf";
             }
-            let is_whole = only.is_none() && manifests.is_none() && !protobuf;
             let folder = tempfile::tempdir()?;
             let (upstream, engram) =
                 start_both_sides(&programs, folder.path(), &against, &[]).await?;
@@ -341,13 +331,27 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::Record { paths, check: true } => record::run(&programs, &paths, Check).await,
         Suite::Record { paths, .. } => record::run(&programs, &paths, Record).await,
         Suite::Replay { paths } => record::run(&programs, &paths, Replay).await,
-        Suite::Webhooks { seed, random, only, against } => {
-            run_webhooks(&programs, seed, random, only.as_deref(), &against).await
+        Suite::Webhooks { seed, random, selection, against } => {
+            run_webhooks(&programs, seed, random, &selection, &against).await
         }
         Suite::BadInput { only, against } => {
             run_bad_input(&programs, only.as_deref(), &against).await
         }
     }
+}
+
+/// Returns the scenarios of `diff`, and the flags that select them again.
+fn read_scenarios(
+    file: Option<&Path>,
+    seed: u64,
+    random: usize,
+) -> Result<(Vec<Scenario>, String)> {
+    Ok(match file {
+        Some(file) => {
+            (diff::manifests::from_file(file)?, format!("--manifests {}", file.display()))
+        }
+        None => (diff::scenarios(seed, random)?, format!("--seed {seed} --random {random}")),
+    })
 }
 
 /// Prints the page of differences, or the page that describes the comparisons.
@@ -359,7 +363,7 @@ fn print_page(comparisons: bool) -> Result<()> {
 /// Starts kube-apiserver and the API server that is compared with it.
 async fn start_both_sides(
     programs: &Programs,
-    folder: &std::path::Path,
+    folder: &Path,
     against: &Against,
     flags: &[&str],
 ) -> Result<(Side, Side)> {
@@ -545,11 +549,11 @@ async fn run_webhooks(
     programs: &Programs,
     seed: u64,
     random: usize,
-    only: Option<&str>,
+    selection: &diff::ScenarioSelection,
     against: &Against,
 ) -> Result<()> {
     let mut scenarios = [diff::webhooks::all()?, diff::policies::all(seed, random)?].concat();
-    scenarios.retain(|it| only.is_none_or(|only| it.name.contains(only)));
+    let is_whole = selection.apply(&mut scenarios)?;
     let folder = tempfile::tempdir()?;
     let audit = diff::policies::audit::policy_flag(folder.path())?;
     let flags = [WITH_WEBHOOKS, "--authorization-mode=RBAC", "--audit-log-path=-", &audit];
@@ -557,5 +561,5 @@ async fn run_webhooks(
     let held = Conversation::with_webhooks(&upstream.client, &engram.client).await?;
     let again = format!("webhooks --seed {seed} --random {random}");
     converse(held, &engram, &scenarios, &again, false, against).await?;
-    diff::policies::audit::compare(&upstream, &engram, only.is_none())
+    diff::policies::audit::compare(&upstream, &engram, is_whole)
 }

@@ -153,6 +153,14 @@ pub const ACCEPTED: &[AcceptedDifference] = &[
         "Engram quotes the value in its JSON form",
     ),
     AcceptedDifference {
+        operation: "PATCH widgets",
+        request: "a.b/c",
+        places: &["body.details.causes length"],
+        values: Numbers(2, 1),
+        occurs: Occurrence::InDiff,
+        reason: "kube-apiserver lists an error in the metadata of a custom object twice",
+    },
+    AcceptedDifference {
         operation: "GET namespaces",
         request: "/api/v1/namespaces//configmaps",
         places: &["body.items[kube-system/extension-apiserver-authentication]"],

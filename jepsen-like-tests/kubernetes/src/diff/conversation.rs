@@ -219,7 +219,8 @@ impl<'a> Conversation<'a> {
             self.report.follow_ups += found.len() as u64;
             return Ok(());
         }
-        if status_a.is_success() != status_b.is_success() && writes {
+        let is_dry_run = request.target.contains("dryRun=All") || body["dryRun"].is_array();
+        if status_a.is_success() != status_b.is_success() && writes && !is_dry_run {
             self.diverged.insert(object);
         }
         // If only one side rejected the request, report that as a single difference, because the

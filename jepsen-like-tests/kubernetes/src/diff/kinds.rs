@@ -40,6 +40,11 @@ impl ComparedKind {
         self.object["kind"].as_str().unwrap_or_default()
     }
 
+    /// Returns whether this is the custom resource, which a scenario must define first.
+    pub(super) fn is_custom(&self) -> bool {
+        self.plural == "widgets"
+    }
+
     /// Returns the API version, such as `v1` or `apps/v1`.
     #[must_use]
     pub fn api_version(&self) -> &str {

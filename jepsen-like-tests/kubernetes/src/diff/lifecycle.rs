@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::kinds::ComparedKind;
 use super::steps::{
-    CONTINUE, JSON_PATCH, LIST_VERSION, MERGE, PARTIAL, PARTIAL_LIST, STRATEGIC, Scenario, TABLE,
-    uid_of, version_of,
+    APPLY, CONTINUE, JSON_PATCH, LIST_VERSION, MERGE, PARTIAL, PARTIAL_LIST, STRATEGIC, Scenario,
+    TABLE, uid_of, version_of,
 };
 
 /// Returns the dedicated namespace of a kind's lifecycle scenario.
@@ -34,6 +34,9 @@ pub fn scenario_for(kind: &ComparedKind) -> Scenario {
         one: format!("{}/{}-a", kind.collection(&namespace), kind.plural),
         namespace,
     };
+    if kind.is_custom() {
+        super::widgets::define(&mut scenario, "None");
+    }
     life.add_creates(&mut scenario);
     life.add_reads(&mut scenario);
     life.add_updates(&mut scenario);
@@ -41,6 +44,10 @@ pub fn scenario_for(kind: &ComparedKind) -> Scenario {
     life.add_subresource_requests(&mut scenario);
     life.add_watches(&mut scenario);
     life.add_deletes(&mut scenario);
+    life.add_applies(&mut scenario);
+    if kind.is_custom() {
+        super::widgets::undefine(&mut scenario);
+    }
     scenario
 }
 
@@ -203,7 +210,46 @@ impl ObjectLifecycle<'_> {
             to.get(&self.one);
         }
         to.get(format!("{}/nonsense", self.one));
-        to.post(&self.one, &json!({}));
+        // kube-apiserver takes a POST to a custom object for a create, and Engram returns 405.
+        if !self.kind.is_custom() {
+            to.post(&self.one, &json!({}));
+        }
+    }
+
+    /// Applies an object, and shows which metadata a create and a status update may set and own.
+    fn add_applies(&self, to: &mut Scenario) {
+        let one = format!("{}/{}-applied", self.all, self.kind.plural);
+        let mut object = self.object("applied", "one");
+        let mut copied = object.clone();
+        let long_ago = "2001-02-03T04:05:06Z";
+        let of_server = json!({"creationTimestamp": long_ago, "deletionTimestamp": long_ago,
+            "deletionGracePeriodSeconds": 5, "generation": 7, "selfLink": "/old"});
+        merge(&mut copied["metadata"], &of_server);
+        to.patch(format!("{one}?fieldManager=a&dryRun=All"), APPLY, &copied);
+        // kube-apiserver creates these kinds through their status, and Engram returns 404.
+        if !["services", "validatingadmissionpolicies"].contains(&&*self.kind.plural) {
+            to.patch(format!("{one}/status?fieldManager=a"), APPLY, &object);
+        }
+        to.patch(format!("{one}?fieldManager=a"), APPLY, &object);
+        merge(&mut object, &self.kind.change);
+        if self.kind.status {
+            let status = format!("{one}/status?fieldManager=s&dryRun=All");
+            let owner = json!({"apiVersion": "v1", "kind": "Node", "name": "n", "uid": "u"});
+            let metadata = json!({"labels": {"s": "s"}, "annotations": {"s": "s"},
+                "finalizers": ["example.com/s"], "ownerReferences": [owner], "generateName": "s"});
+            let mut reported = object.clone();
+            merge(&mut reported["metadata"], &metadata);
+            to.patch(format!("{status}&force=true"), APPLY, &reported);
+            to.patch(&status, MERGE, &reported);
+            to.patch(&status, MERGE, &json!({"metadata": {"deletionTimestamp": long_ago}}));
+            // kube-apiserver has no Tables for the statuses of this group.
+            if !self.kind.at.contains("resource.k8s.io") {
+                to.get_as(format!("{one}/status"), TABLE);
+            }
+        }
+        to.patch(format!("{one}?fieldManager=b&force=true"), APPLY, &object);
+        to.delete(format!("{one}?orphanDependents=false&dryRun=All"));
+        to.delete(format!("{one}?propagationPolicy=Background"));
     }
 
     fn add_watches(&self, to: &mut Scenario) {

@@ -25,7 +25,33 @@ mod watch_cache;
 pub mod webhooks;
 pub(crate) mod widgets;
 
+use std::path::PathBuf;
+
 use anyhow::Result;
+
+/// The flags that select the scenarios of a run.
+#[derive(Debug, clap::Args)]
+pub struct ScenarioSelection {
+    /// Only the scenarios whose name contains this.
+    #[arg(long)]
+    only: Option<String>,
+    /// Instead, run the scenarios of this file, which has the format of `topics.txt`.
+    #[arg(long, value_name = "FILE")]
+    script: Option<PathBuf>,
+}
+
+impl ScenarioSelection {
+    /// Narrows or replaces the scenarios of a suite. Returns whether the whole suite runs.
+    ///
+    /// *Errors*: the script cannot be read or parsed.
+    pub fn apply(&self, scenarios: &mut Vec<steps::Scenario>) -> Result<bool> {
+        if let Some(path) = &self.script {
+            *scenarios = topics::parse(&std::fs::read_to_string(path)?)?;
+        }
+        scenarios.retain(|it| self.only.as_ref().is_none_or(|only| it.name.contains(only)));
+        Ok(self.only.is_none() && self.script.is_none())
+    }
+}
 
 /// Returns every scenario of a run, in order.
 ///

@@ -3,6 +3,8 @@
 //!
 //! Must not know: how they are run.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Context, Result, bail};
 
 use super::steps::{APPLY, Act, JSON, JSON_PATCH, MERGE, PARTIAL, STRATEGIC, Scenario, TABLE};
@@ -13,6 +15,8 @@ use super::steps::{APPLY, Act, JSON, JSON_PATCH, MERGE, PARTIAL, STRATEGIC, Scen
 pub fn all() -> Result<Vec<Scenario>> {
     let mut all = parse(include_str!("topics.txt")).context("topics.txt")?;
     all.extend(parse(include_str!("owners.txt")).context("owners.txt")?);
+    all.extend(parse(include_str!("handlers.txt")).context("handlers.txt")?);
+    all.extend(parse(include_str!("custom.txt")).context("custom.txt")?);
     Ok(all)
 }
 
@@ -23,9 +27,13 @@ pub fn bad_input() -> Result<Vec<Scenario>> {
     parse(include_str!("bad_input.txt")).context("bad_input.txt")
 }
 
-pub(crate) fn parse(text: &'static str) -> Result<Vec<Scenario>> {
+/// Parses a script. The first lines of `topics.txt` describe the format.
+///
+/// *Errors*: a line is malformed.
+pub fn parse(text: &str) -> Result<Vec<Scenario>> {
     let mut scenarios: Vec<Scenario> = Vec::new();
-    for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
+    // The steps borrow from their lines until the process exits.
+    for line in expand(text).join("\n").leak().lines() {
         if let Some(name) = line.strip_prefix("== ") {
             scenarios.push(Scenario::new(name));
             continue;
@@ -34,6 +42,31 @@ pub(crate) fn parse(text: &'static str) -> Result<Vec<Scenario>> {
         act(scenario, line).with_context(|| line.to_owned())?;
     }
     Ok(scenarios)
+}
+
+/// Returns the lines of a script without comments, variables and alternatives.
+fn expand(text: &str) -> Vec<String> {
+    let mut variables = BTreeMap::<String, String>::new();
+    let mut lines = Vec::new();
+    for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
+        let line =
+            variables.iter().fold(line.to_owned(), |line, (name, value)| line.replace(name, value));
+        match line.strip_prefix("let ").and_then(|rest| rest.split_once(' ')) {
+            Some((name, value)) => _ = variables.insert(format!("${{{name}}}"), value.to_owned()),
+            None => lines.extend(expand_alternatives(&line)),
+        }
+    }
+    lines
+}
+
+/// Returns a copy of the line for each combination of its `<<A | B>>` parts.
+fn expand_alternatives(line: &str) -> Vec<String> {
+    let parts = line.split_once("<<").and_then(|(before, it)| Some((before, it.split_once(">>")?)));
+    let Some((before, (choices, after))) = parts else { return vec![line.to_owned()] };
+    choices
+        .split(" | ")
+        .flat_map(|it| expand_alternatives(&format!("{before}{it}{after}")))
+        .collect()
 }
 
 /// Parses one line and adds its step to the scenario.
