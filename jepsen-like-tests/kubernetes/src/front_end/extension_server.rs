@@ -1,4 +1,4 @@
-//! A stub extension API server for this suite. It requires a client certificate and keeps no state;
+//! A stub extension API server and kubelet. It requires a client certificate and keeps no state;
 //! the request path selects its behavior.
 
 use std::convert::Infallible;
@@ -83,6 +83,15 @@ async fn handle(request: Request<Incoming>, is_new: bool) -> Result<SampleRespon
         ["apis", "rubbish.test", _] => ok(json!({"resources": [{"name": 1}]})),
         ["apis", "hanging.test", _] | [.., "hang"] => std::future::pending().await,
         ["apis", group, version] => ok(resource_list(group, version)),
+        ["containerLogs", .., code] if code != "endless" => {
+            reply(code.parse().unwrap_or(500), &[], &request.uri().to_string().into())
+        }
+        ["exec" | "attach" | "portForward", ..] => {
+            let mut query: Vec<_> = request.uri().query().unwrap_or_default().split('&').collect();
+            query.sort_by_key(|pair| pair.split('=').next());
+            let has_token = request.headers().contains_key("authorization");
+            reply(418, &[JSON], &json!([request.method().as_str(), path, query, has_token]))
+        }
         [.., "moved"] => reply(302, &[("location", "/healthz")], &Value::Null),
         [.., "endless"] => then(stream::pending().boxed()),
         [.., "torn"] => then(stream::once(abort_body()).boxed()),

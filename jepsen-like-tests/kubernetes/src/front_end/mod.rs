@@ -10,6 +10,8 @@
 
 mod extension_server;
 mod fairness;
+mod kubelets;
+mod large;
 mod proxying;
 mod sockets;
 
@@ -31,13 +33,17 @@ use crate::sides::{Api, Side, Store};
 use crate::{guards, pause};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(90);
-const PROBES: [&str; 8] = [
+const PROBES: [&str; 12] = [
     "users in headers",
     "proxy",
     "discovery",
     "OpenAPI",
     "a server hangs",
     "WebSocket",
+    "HEAD",
+    "kubelet",
+    "a stalled watch",
+    "compression",
     "queues",
     "classes",
 ];
@@ -54,6 +60,7 @@ pub async fn run(programs: &Programs, seed: u64) -> Result<()> {
     conversation.set_placeholder("ca", &certificates.ca_bundle());
     conversation.set_placeholder("new", &format!("\"port\":{}", new.port));
     conversation.set_placeholder("old", &format!("\"port\":{}", old.port));
+    conversation.set_placeholder("kubelet", &format!("\"Port\":{}", old.port));
     conversation.begin().await?;
     let mut results = Vec::new();
     for mut scenario in topics::parse(include_str!("requests.txt"))? {
@@ -118,6 +125,10 @@ async fn probe(
         "OpenAPI" => proxying::open_api(client).await,
         "a server hangs" => proxying::hanging(client).await,
         "WebSocket" => sockets::watches(client).await,
+        "HEAD" => sockets::head_over_http2(client).await,
+        "kubelet" => kubelets::sessions(client).await,
+        "a stalled watch" => large::stalled_watch(client).await,
+        "compression" => large::compression(client).await,
         "queues" => fairness::queues(client).await,
         _ => fairness::classes(client, seed).await,
     }

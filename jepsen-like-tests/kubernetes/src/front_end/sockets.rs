@@ -8,6 +8,9 @@ use anyhow::{Context as _, Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use futures::StreamExt as _;
+use http_body_util::BodyExt as _;
+use hyper::client::conn::http2;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use rig::x509::{DAY, Issuer, Pair, now};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -54,6 +57,8 @@ impl Certificates {
             Ok(format!("--{flag}={}", folder.join(flag).display()))
         };
         Ok(vec![
+            file("kubelet-client-certificate", certificate.clone())?,
+            file("kubelet-client-key", key.clone())?,
             file("proxy-client-cert-file", certificate)?,
             file("proxy-client-key-file", key)?,
             file("requestheader-client-ca-file", self.ca.pair.certificate.clone())?,
@@ -68,10 +73,26 @@ impl Certificates {
     }
 }
 
-async fn connect(client: &Client, identity: Option<Pair>) -> Result<TlsSocket> {
+pub(super) async fn connect(client: &Client, identity: Option<Pair>) -> Result<TlsSocket> {
     let tls = rig::sockets::client_config(None, identity.as_ref());
     let tcp = TcpStream::connect(("127.0.0.1", client.port())).await?;
     Ok(TlsConnector::from(Arc::new(tls)).connect("localhost".try_into()?, tcp).await?)
+}
+
+/// Returns the status and the body's length of a HEAD request over HTTP/2.
+pub(super) async fn head_over_http2(client: &Client) -> Result<Value> {
+    let mut tls = rig::sockets::client_config(None, None);
+    tls.alpn_protocols = vec![b"h2".to_vec()];
+    let tcp = TcpStream::connect(("127.0.0.1", client.port())).await?;
+    let socket = TlsConnector::from(Arc::new(tls)).connect("localhost".try_into()?, tcp).await?;
+    let (mut sender, connection) =
+        http2::handshake(TokioExecutor::new(), TokioIo::new(socket)).await?;
+    tokio::spawn(connection);
+    let request = http::Request::head("https://localhost/readyz")
+        .header("authorization", format!("Bearer {TOKEN}"));
+    let (head, body) = sender.send_request(request.body(String::new())?).await?.into_parts();
+    let body = body.collect().await?.to_bytes();
+    Ok(json!([head.status.as_u16(), body.len()]))
 }
 
 /// Sends the headers of a SelfSubjectReview request. The request stays in flight until
