@@ -255,15 +255,22 @@ async fn workers_and_join_tokens_in_a_separate_store_are_revoked() {
     assert!(matches!(renamed, Err(JoinError::Rejected(401, _))));
 }
 
+/// Counts the Secrets, once the server has created the one with the claims of its manifests.
+async fn count_secrets(server: &TestServer) -> usize {
+    let api = open_admin(server).await.api;
+    let claims = format!("/api/v1/namespaces/kube-system/secrets/engram-manifests-{}", server.name);
+    wait_until("the claims", async || api.get(&claims).await.is_ok()).await;
+    api.get("/api/v1/secrets").await.expect("a list")["items"].as_array().map_or(0, Vec::len)
+}
+
 #[tokio::test]
 async fn secrets_in_a_separate_store_are_encrypted_with_a_new_key() {
     let (_folder, other) = new_member("").await;
     let flag = format!("--etcd-servers-overrides=/secrets#http://127.0.0.1:{}", other.port);
     let [server] = start_cluster(&format!("--apiserver-arg={flag}")).await;
     create_joiner(&server).await;
+    let count = count_secrets(&server).await;
     let report = server.ok("rotate encryption-key --yes").await;
-    let list = open_admin(&server).await.api.get("/api/v1/secrets").await.expect("a list");
-    let count = list["items"].as_array().map_or(0, Vec::len);
     assert!(count > 0 && report.contains(&format!("Secrets rewritten: {count}.")), "{report}");
 }
 
@@ -285,8 +292,7 @@ async fn secrets_that_an_override_left_behind_are_encrypted_with_a_new_key() {
         }
     }
     let left = server.ctl("get /registry/secrets/ --prefix --keys-only").await;
-    let list = open_admin(&server).await.api.get("/api/v1/secrets").await.expect("a list");
-    let count = left.matches("/registry/").count() + list["items"].as_array().map_or(0, Vec::len);
+    let count = left.matches("/registry/").count() + count_secrets(&server).await;
     let report = server.ok("rotate encryption-key --yes").await;
     assert!(count >= 40 && report.contains(&format!("Secrets rewritten: {count}.")), "{report}");
 }
