@@ -199,6 +199,68 @@ async fn replacement_gets_the_settings_that_were_changed_while_its_predecessor_w
 }
 
 #[tokio::test]
+async fn value_that_all_servers_have_dropped_leaves_the_record_despite_another_difference() {
+    let [mut first, mut second] = start_cluster(&format!("--store-only --{QUOTA}=111000000")).await;
+    for (server, other) in [(&mut second, "--store-arg=max-txn-ops=700"), (&mut first, "")] {
+        server.stop().await;
+        server.start(&format!("init --{QUOTA}=222000000 {other}")).await;
+    }
+    wait_until("the record", async || {
+        let (code, plan) = second.run(&format!("{APPLY} --recorded --dry-run")).await;
+        code == 0 && plan.contains("700 -> not set") && !plan.contains("111000000")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn joining_server_gets_no_recorded_value_that_all_running_servers_have_dropped() {
+    let [mut first, mut second, mut dead] =
+        start_cluster(&format!("--store-only --{QUOTA}=111000000")).await;
+    dead.kill().await;
+    for (server, other) in [(&mut second, "--store-arg=max-txn-ops=700"), (&mut first, "")] {
+        server.stop().await;
+        server.start(&format!("init --{QUOTA}=222000000 {other}")).await;
+    }
+    assert_quota(&join("s3", &second, "--replace=s3 --yes").await, "222000000").await;
+}
+
+#[tokio::test]
+async fn repeated_change_fails_while_a_server_may_still_return_to_its_settings() {
+    let [server] = start_cluster("").await;
+    // The API server waits for this store, which never responds.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("http://{}", silent.local_addr().expect("an address"));
+    let change = format!("{APPLY} --set apiserver-arg=etcd-servers-overrides=/secrets#{url}");
+    let interrupted = server.command(&change).spawn().expect("it starts");
+    let is_waiting = async || server.read("stderr").contains("waiting for the API server");
+    wait_until("the trial", is_waiting).await;
+    drop(interrupted);
+    server.fails(&change, "may return to its earlier settings").await;
+}
+
+#[tokio::test]
+async fn change_that_turns_leases_off_stops_at_the_first_server() {
+    let [first, second] = start_cluster("").await;
+    let change = format!("{APPLY} --set apiserver-arg=runtime-config=coordination.k8s.io/v1=false");
+    second.fails(&change, "serves no Leases").await;
+    wait_until("health", async || second.run("status").await.0 == 0).await;
+    assert_eq!([&first, &second].map(count_restarts), [2, 0]);
+}
+
+#[tokio::test]
+async fn backups_keep_the_shared_settings_while_the_file_has_a_mistake() {
+    let mut first = TestServer::new("s1");
+    let path = first.write("c.yaml", "store-arg: [quota-backend-bytes=111000000]");
+    first.start(&format!("init --store-only --config={path} {}", first.flags())).await;
+    first.write("c.yaml", "tls-sann: [a]");
+    let mut restored = TestServer::new("s2");
+    first.ok(&format!("backup {}", restored.write("saved", ""))).await;
+    first.kill().await;
+    restored.start(&format!("restore saved --yes {}", restored.flags())).await;
+    assert_quota(&restored, "111000000").await;
+}
+
+#[tokio::test]
 async fn change_does_not_cancel_an_edit_on_another_server() {
     let [first] = start_cluster("--store-only").await;
     let path = first.write("second.yaml", "");
@@ -247,25 +309,48 @@ async fn join_with_wait_outlasts_the_restart_of_a_server() {
     fourth.wait_until_ready().await;
 }
 
-#[tokio::test]
-async fn successful_change_also_reaches_a_server_whose_join_began_earlier() {
+/// Applies a change after a third server has got the settings, and before it is added. Returns
+/// false if that server was added first, which can happen on a slow machine.
+async fn change_during_join(change: &str, flags: &str) -> ([TestServer; 3], bool) {
     let [first, mut second] = start_cluster("--store-only").await;
     let invitation = first.invite().await;
     // After a restart, the store adds no member for five seconds.
     second.stop().await;
     second.start("run").await;
     let mut third = TestServer::new("s3");
-    third.spawn(&format!("{invitation} {} --wait=5m", third.flags()));
+    third.spawn(&format!("{invitation} {} --wait=5m {flags}", third.flags()));
     wait_until("the offer", async || third.folder().join("server.json").exists()).await;
     let process = third.process.as_ref().expect("it runs");
     process.signal(Signal::STOP);
-    let change = format!("{APPLY} --set {QUOTA}=222000000");
-    let (code, _) = first.run(&change).await;
+    let (code, _) = first.run(change).await;
     process.signal(Signal::CONT);
+    ([first, second, third], code == 0)
+}
+
+#[tokio::test]
+async fn successful_change_also_reaches_a_server_whose_join_began_earlier() {
+    let change = format!("{APPLY} --set {QUOTA}=222000000");
+    let ([first, _second, mut third], is_changed) = change_during_join(&change, "").await;
     third.wait_until_ready().await;
-    // On a slow machine, the server may have become a member before it was paused.
-    if code != 0 {
+    if !is_changed {
         first.ok(&change).await;
     }
     assert_quota(&third, "222000000").await;
+}
+
+#[tokio::test]
+async fn join_keeps_nothing_if_it_cannot_use_settings_that_have_changed_meanwhile() {
+    let change = format!("{APPLY} --set store-arg=election-timeout=900");
+    for _ in 0..5 {
+        let joined = change_during_join(&change, "--store-arg=heartbeat-interval=200").await;
+        let ([first, _second, mut third], true) = joined else { continue };
+        assert_ne!(third.wait_for_exit().await, Some(0));
+        let log = third.read("stderr");
+        assert!(log.contains("election-timeout") && log.contains("cluster remove s3"), "{log}");
+        assert!(!third.folder().join("keyring.json").exists());
+        assert_eq!(first.count_members().await, (2, 1));
+        third.start(&format!("{} {}", first.invite().await, third.flags())).await;
+        return assert_eq!(first.count_members().await, (3, 0));
+    }
+    panic!("the change never came before the join");
 }

@@ -1,5 +1,6 @@
 //! Tests the diagnosis, and runs its advice in a shell exactly as it is printed.
 
+use controllers::joining::ClusterApi;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
@@ -52,6 +53,32 @@ async fn advice_for_a_stopped_server_a_dead_server_and_a_lost_quorum_works_as_pr
     second.kill().await;
     follow(&first, "recover").await;
     wait_for_status(&first, 0, 1).await;
+}
+
+#[tokio::test]
+async fn advice_for_another_server_names_the_folder_of_that_server() {
+    let [first] = start_store().await;
+    let mut second = TestServer::new("s2");
+    let path = second.write("c.yaml", "");
+    second.start(&format!("{} {} --config={path}", first.invite().await, second.flags())).await;
+    second.write("c.yaml", "store-arg: [max-txn-ops=700]");
+    follow(&first, "apply").await;
+    assert!(first.ok("settings").await.contains("max-txn-ops=700"));
+}
+
+#[tokio::test]
+async fn status_reports_a_node_that_has_rejected_a_corefile() {
+    let [server] = start_cluster("").await;
+    let kubeconfig = server.folder().join("pki/admin.kubeconfig");
+    let api = ClusterApi::open(&kubeconfig, None).await.expect("a kubeconfig");
+    let node = serde_json::json!({"metadata": {"name": "w"}});
+    api.create("/api/v1/nodes", &node).await.expect("created");
+    for (name, reason) in [("w", "ProgramEnded"), ("unknown", "CorefileRejected")] {
+        api.warn(name, reason, "text").await.expect("created");
+    }
+    assert!(!server.advice().await.contains("Corefile"));
+    api.warn("w", "CorefileRejected", "text").await.expect("created");
+    assert!(server.advice().await.contains("w has recently rejected the Corefile"));
 }
 
 #[tokio::test]
@@ -143,4 +170,17 @@ async fn bundle_has_all_sections_but_no_secret_or_stored_value() {
         text.contains("exists already") && server.read("stopped").contains("is down"),
         "{text}"
     );
+}
+
+#[tokio::test]
+async fn bundle_has_no_secret_from_a_flag_without_an_equals_sign() {
+    let mut server = TestServer::new("s1");
+    let path = server.write("c.yaml", "");
+    server.start(&format!("init --store-only --config={path} {}", server.flags())).await;
+    server.write("c.yaml", "store-arg: [discovery-password HIDDEN]");
+    let line = "engram ctl --local=cluster doctor --bundle report";
+    let (_, text) = run_combined(&mut shell(&server, line)).await;
+    assert!(text.contains("must have the form --flag=value"), "{text}");
+    let bundle = server.read("report");
+    assert!(bundle.contains("startup") && !bundle.contains("HIDDEN"));
 }
