@@ -49,7 +49,7 @@ struct ApplySettings {
     /// Remove a setting, as in --unset apiserver-arg=audit-log-maxage
     #[arg(long, value_name = "KEY[=NAME]")]
     unset: Vec<String>,
-    /// Start from the last settings that all servers had, instead of this server's
+    /// Start from each setting's last value that all servers had, instead of this server's
     #[arg(long)]
     recorded: bool,
     #[command(flatten)]

@@ -54,8 +54,8 @@ pub(crate) async fn find_agreed(context: &ServerContext) -> Result<Option<Shared
 }
 
 /// Returns the settings for a joining server: those on which the running voters agree, since a dead
-/// voter keeps the record from changing. Otherwise they are the record, or else this server's.
-/// A recorded value counts only while a running voter has it.
+/// voter keeps the record from changing. Otherwise they are those of the running voter that is
+/// closest to the record, because a mix of several servers' values may be invalid or less strict.
 pub(crate) async fn select_for_joiner(context: &ServerContext) -> Result<SharedSettings> {
     let store = context.store()?;
     let running = context.settings.running.shared();
@@ -63,10 +63,14 @@ pub(crate) async fn select_for_joiner(context: &ServerContext) -> Result<SharedS
     let all = list_running(&context.local, &store).await?;
     let mut live = Vec::from_iter(all.into_iter().flatten());
     live.sort_by_key(|it| *it != running);
-    match SharedSettings::find_common(&live) {
-        Some(common) => Ok(common),
-        None => Ok(find_agreed(context).await?.unwrap_or(running).replace_outdated(&live)),
+    if let Some(common) = SharedSettings::find_common(&live) {
+        return Ok(common);
     }
+    let recorded = find_agreed(context).await?.unwrap_or(running);
+    let closest = live.iter().min_by_key(|it| it.list_differences(&recorded).len());
+    let mut chosen = closest.unwrap_or(&recorded).clone();
+    chosen.0.retain(|name, _| !name.starts_with("tls-san=") || recorded.0.contains_key(name));
+    Ok(chosen)
 }
 
 /// Records the settings on which all voters agree, unless `candidate` is recorded already.

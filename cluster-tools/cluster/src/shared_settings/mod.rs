@@ -133,24 +133,14 @@ impl SharedSettings {
 
     /// Replaces each value for which all of `current` have the same other value.
     pub(crate) fn replace_agreed(&self, current: &[Self]) -> Self {
-        self.replace_from(current.first(), |name| {
-            current.iter().all(|it| it.0.get(name) == current[0].0.get(name))
-        })
-    }
-
-    /// Replaces each value that none of `current` has with the value of the first of them.
-    pub(crate) fn replace_outdated(&self, current: &[Self]) -> Self {
-        self.replace_from(current.first(), |name| {
-            current.iter().all(|it| it.0.get(name) != self.0.get(name))
-        })
-    }
-
-    fn replace_from(&self, source: Option<&Self>, is_replaced: impl Fn(&str) -> bool) -> Self {
         let mut updated = self.clone();
-        let Some(source) = source else { return updated };
-        for name in self.list_differences(source).into_iter().filter(|name| is_replaced(name)) {
-            updated.0.remove(name);
-            updated.0.extend(source.0.get(name).map(|it| (name.to_owned(), it.clone())));
+        let Some(first) = current.first() else { return updated };
+        for name in self.list_differences(first) {
+            let value = first.0.get(name);
+            if current.iter().all(|it| it.0.get(name) == value) {
+                updated.0.remove(name);
+                updated.0.extend(value.map(|it| (name.to_owned(), it.clone())));
+            }
         }
         updated
     }
