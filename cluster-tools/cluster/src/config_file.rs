@@ -13,6 +13,7 @@ use clap::{ArgMatches, CommandFactory as _, Parser as _};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use server::config::{Machine as _, decode_text, nearest};
+use server::config::{SECRET_MASK, mask_value};
 use system::machine::ThisMachine;
 
 use super::flags::{SettingFlags, SetupFlags};
@@ -184,7 +185,20 @@ impl GivenSettings {
     pub(crate) fn read_file(&self) -> Result<FlagValues> {
         let Some(path) = self.file_path() else { return Ok(FlagValues::new()) };
         let bytes = ThisMachine.file(&path.to_string_lossy())?;
-        parse_file(&bytes).with_context(|| path.display().to_string())
+        let mut values = parse_file(&bytes).with_context(|| path.display().to_string())?;
+        // Only a value after an equals sign can be masked, so such a list is never shown. It does
+        // not stop the start if a flag replaces it.
+        for key in FLAG_LISTS {
+            if values.get(key).is_some_and(|all| all.iter().any(|it| lacks_equals_sign(it))) {
+                ensure!(
+                    self.flags.contains_key(key),
+                    "{}: each entry of {key} must have the form --flag=value",
+                    path.display()
+                );
+                values.remove(key);
+            }
+        }
+        Ok(values)
     }
 }
 
@@ -228,6 +242,13 @@ impl ResolvedSettings {
     }
 }
 
+/// Returns whether another character follows a flag's name, or a secret is left to the next entry.
+fn lacks_equals_sign(entry: &str) -> bool {
+    let name = name_of(entry);
+    name.contains(|it: char| !it.is_ascii_alphanumeric() && !"-.".contains(it))
+        || (!entry.contains('=') && mask_value(&name, "value") == SECRET_MASK)
+}
+
 fn parse_file(bytes: &[u8]) -> Result<FlagValues> {
     let options = serde_saphyr::options! { strict_booleans: true, with_snippet: false };
     let documents =
@@ -250,12 +271,6 @@ fn parse_file(bytes: &[u8]) -> Result<FlagValues> {
             _ => bail!("the key {key:?} needs text or a list of texts; quote its value"),
         });
         let texts = texts.collect::<Result<Vec<_>>>()?;
-        // Only a value after an equals sign can be masked, so this entry is never shown.
-        let is_split = |text: &String| name_of(text).contains(' ');
-        ensure!(
-            !FLAG_LISTS.contains(&key.as_str()) || !texts.iter().any(is_split),
-            "each entry of {key} must have the form --flag=value"
-        );
         values.insert(
             key.clone(),
             if key.ends_with("-range") { vec![texts.join(",")] } else { texts },

@@ -225,6 +225,29 @@ async fn joining_server_gets_no_recorded_value_that_all_running_servers_have_dro
 }
 
 #[tokio::test]
+async fn joining_server_gets_no_mix_of_the_values_of_servers_that_differ() {
+    let flags = format!("--store-only --store-arg=max-txn-ops=100 --{QUOTA}=111000000");
+    let [mut first, mut second] = start_cluster(&flags).await;
+    for (server, operations, quota) in [(&mut second, 100, 333), (&mut first, 200, 222)] {
+        server.stop().await;
+        let flags = format!("--store-arg=max-txn-ops={operations} --{QUOTA}={quota}000000");
+        server.start(&format!("init {flags}")).await;
+    }
+    let third = join("s3", &first, "").await;
+    assert_shows(&third, "max-txn-ops=100").await;
+    assert_quota(&third, "333000000").await;
+}
+
+#[tokio::test]
+async fn malformed_list_in_the_file_does_not_stop_a_server_whose_flag_replaces_it() {
+    let mut server = TestServer::new("s1");
+    let path = server.write("c.yaml", "store-arg: [max-txn-ops 5]");
+    let flags = format!("--store-only --config={path} --{QUOTA}=111000000 {}", server.flags());
+    server.start(&format!("init {flags}")).await;
+    assert_quota(&server, "111000000").await;
+}
+
+#[tokio::test]
 async fn repeated_change_fails_while_a_server_may_still_return_to_its_settings() {
     let [server] = start_cluster("").await;
     // The API server waits for this store, which never responds.

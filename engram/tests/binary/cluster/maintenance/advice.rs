@@ -177,10 +177,12 @@ async fn bundle_has_no_secret_from_a_flag_without_an_equals_sign() {
     let mut server = TestServer::new("s1");
     let path = server.write("c.yaml", "");
     server.start(&format!("init --store-only --config={path} {}", server.flags())).await;
-    server.write("c.yaml", "store-arg: [discovery-password HIDDEN]");
-    let line = "engram ctl --local=cluster doctor --bundle report";
-    let (_, text) = run_combined(&mut shell(&server, line)).await;
-    assert!(text.contains("must have the form --flag=value"), "{text}");
-    let bundle = server.read("report");
-    assert!(bundle.contains("startup") && !bundle.contains("HIDDEN"));
+    for (number, separator) in [" ", ", ", ":"].into_iter().enumerate() {
+        server.write("c.yaml", &format!("store-arg: [discovery-password{separator}HIDDEN]"));
+        let line = format!("engram ctl --local=cluster doctor --bundle report{number}");
+        let (_, text) = run_combined(&mut shell(&server, &line)).await;
+        assert!(text.contains("must have the form --flag=value"), "{text}");
+        let bundle = server.read(&format!("report{number}"));
+        assert!(bundle.contains("startup") && !bundle.contains("HIDDEN"));
+    }
 }
