@@ -350,6 +350,13 @@ get_ruff_mypy() { from_pip "$cache/tools/python" ../build/lint/python.txt; }
 
 get_eslint() { from_npm "$cache/tools/eslint" ../build/lint/eslint; }
 
+# Kubelets may be three releases older than the control plane.
+get_oldest_kubernetes() {
+  local home=$cache/oldest-kubernetes program
+  from_conda "$home" kubernetes-server=1.34.3
+  for program in etcd etcdctl etcdutl kubectl; do make_link "$cache/peers/bin/$program" "$home/bin/$program"; done
+}
+
 get_ecosystem() {
   local home=$cache/ecosystem
   link_modules "$home" kubernetes/ecosystem github.com/cert-manager/cert-manager sigs.k8s.io/gateway-api
@@ -435,7 +442,7 @@ get_conformance() {
   flags=(-trimpath -ldflags "-s -w$variables" -gcflags 'k8s.io/kubernetes/test/...=-N -l -dwarf=false')
   mkdir -p "$home/bin"
   go test -c -vet=off "${flags[@]}" -o "$home/bin/e2e.test" .
-  go build "${flags[@]}" -o "$home/bin/" tool k8s.io/kubernetes/test/images/nonewprivs
+  go build "${flags[@]}" -o "$home/bin/" tool ./hostpathplugin k8s.io/kubernetes/test/images/nonewprivs
   tests=$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)/test
   "$home/bin/e2e.test" -names | sort >"$home/names"
   if [ "$(wc -l <"$home/names")" != "$(grep -c '^- testname:' "$tests/conformance/testdata/conformance.yaml")" ]; then

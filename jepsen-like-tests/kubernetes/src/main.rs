@@ -92,6 +92,9 @@ enum Suite {
     },
     /// Take over a cluster that Kubernetes has filled, change every object, and hand it back.
     TakeOver {
+        /// Start from the oldest release of Kubernetes that is supported, and return to it.
+        #[arg(long)]
+        oldest: bool,
         /// Which control plane takes over.
         #[arg(long, value_enum, default_value = "engram")]
         against: ServerChoice,
@@ -308,7 +311,9 @@ async fn run(suite: Suite) -> Result<()> {
         Suite::BenchControllers(sizes) => controllers::bench::run(&programs, &sizes).await,
         Suite::Ecosystem { against, only } => ecosystem::run(&programs, against.api(), &only).await,
         Suite::Swap { only } => swap_cells(&programs, only.as_deref()).await,
-        Suite::TakeOver { against } => take_over::run(&programs, against.api()).await,
+        Suite::TakeOver { oldest, against } => {
+            take_over::run(&programs, against.api(), oldest).await
+        }
         Suite::Walk { against, store } => walk_through(&programs, against, store).await,
         Suite::ControlPlane { maps, replicas, flag } => {
             let plan = control_plane::ControlPlanePlan { maps, replicas, flags: flag };

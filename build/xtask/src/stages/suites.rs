@@ -197,6 +197,8 @@ pub(crate) const SUITES: &[Suite] = &[
     script("envtest of other projects", 25, "jepsen-like-tests/kubernetes/envtest/run.sh")
         .needs("kubectl"),
     kubernetes("take-over", 5, "take-over").needs("etcd, ecosystem"),
+    kubernetes("take-over of the oldest release", 5, "take-over --oldest")
+        .needs("etcd, ecosystem, oldest-kubernetes"),
     kubernetes("swap cells", 5, "swap"),
     kubernetes("controller scenarios", 30, "controllers --random 130")
         .sample("controllers --sample")
@@ -245,6 +247,8 @@ pub(crate) const SUITES: &[Suite] = &[
         "jepsen-like-tests/machines/conformance/run.sh --set extended",
     )
     .needs("root, conformance"),
+    script("integration tests", 10, "jepsen-like-tests/machines/conformance/integration.sh etcd")
+        .needs("root, etcd"),
     kubernetes("walk", 2, "walk"),
     kubernetes("control plane", 5, "control-plane"),
 ];

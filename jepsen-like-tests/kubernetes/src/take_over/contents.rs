@@ -14,6 +14,8 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 /// In these files `TEAM` stands for the name of a team, which is also its namespace.
 const DEFINITIONS: &str = include_str!("definitions.yaml");
 const OBJECTS: &str = include_str!("objects.yaml");
+/// The kinds that the oldest supported release does not serve.
+const NEW_KINDS: [&str; 3] = ["ClusterTrustBundle", "DeviceTaintRule", "MutatingAdmissionPolicy"];
 const WORKLOADS: [&str; 3] = ["deployment/web", "statefulset/db", "daemonset/agent"];
 
 /// Installs the definitions of cert-manager and the Gateway API, and the latter's examples.
@@ -32,8 +34,15 @@ pub(super) async fn install_projects(cluster: &ControlPlane<'_>) -> Result<()> {
 
 /// Creates a team's objects, gives its workloads a second revision, and waits until they run.
 /// Returns a token of the team's service account.
-pub(super) async fn fill(cluster: &ControlPlane<'_>, team: &str) -> Result<String> {
-    for manifest in [DEFINITIONS, OBJECTS] {
+pub(super) async fn fill(
+    cluster: &ControlPlane<'_>,
+    team: &str,
+    checks: &Checks,
+) -> Result<String> {
+    let is_served =
+        |it: &&str| !checks.is_oldest || !NEW_KINDS.iter().any(|kind| it.contains(kind));
+    let objects = Vec::from_iter(OBJECTS.split("\n---\n").filter(is_served)).join("\n---\n");
+    for manifest in [DEFINITIONS, &objects] {
         retry(cluster, &["apply", "-n", team, "-f", "-"], &manifest.replace("TEAM", team)).await?;
     }
     for image in ["*=demo:1", "*=demo:2"] {

@@ -25,7 +25,7 @@ const SERVERS: usize = 2;
 /// A cluster and the control plane that currently runs it.
 #[derive(Debug)]
 pub(super) struct ControlPlane<'a> {
-    programs: &'a Programs,
+    pub(super) programs: &'a Programs,
     side: Side,
     flags: Vec<String>,
     /// The client port and the peer port of the store.
@@ -41,7 +41,7 @@ impl<'a> ControlPlane<'a> {
         let flags = vec![
             "--authorization-mode=Node,RBAC".to_owned(),
             "--enable-admission-plugins=NodeRestriction".to_owned(),
-            "--disable-admission-plugins=PodGroupProtection".to_owned(),
+            "--disable-admission-plugins=".to_owned(),
             format!("--encryption-provider-config={}", write_encryption_config(folder)?.display()),
         ];
         let ports = free_ports(2)?;

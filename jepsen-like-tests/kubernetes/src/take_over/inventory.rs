@@ -37,6 +37,21 @@ const ADDITIONS: [&str; 8] = [
     "/apis/apiregistration.k8s.io/v1/apiservices/*",
 ];
 
+/// The differences that Kubernetes also causes when it is upgraded or downgraded.
+const RELEASE_CHANGES: &[&str] = &[
+    "*/clusterroles/system:* .rules: *",
+    "*/clusterroles/system:* .metadata.resourceVersion: *",
+    "*/clusterroles/system:* .metadata.managedFields[0].time: *",
+    "*/clusterroles/admin .rules: *",
+    "*/clusterroles/edit .rules: *",
+    "*/clusterroles/view .rules: *",
+    "*/statefulsets/* .spec.updateStrategy.rollingUpdate.maxUnavailable is new: 1",
+    "*/persistentvolumeclaims/* .status.conditions is new: *PodUsingPVC*",
+    "*/horizontalpodautoscalers/* .status.observedGeneration is *",
+    "/apis/apps/* .status.terminatingReplicas is *: 0",
+    "*/apiservices/v1.storagemigration.k8s.io is lost",
+];
+
 /// Which differences a comparison accepts.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Tolerance<'a> {
@@ -52,6 +67,8 @@ pub(super) enum Tolerance<'a> {
 #[derive(Debug, Default)]
 pub(super) struct Inventory {
     objects: BTreeMap<String, Value>,
+    /// Whether later inventories come from another release of Kubernetes.
+    pub(super) spans_releases: bool,
 }
 
 impl Inventory {
@@ -155,6 +172,7 @@ impl Inventory {
         let added = later.objects.keys().filter(|path| !self.objects.contains_key(*path));
         let added = added.filter(|path| !matches_any(&ADDITIONS, path));
         differences.extend(added.map(|path| format!("{path} is new")));
+        differences.retain(|it| !self.spans_releases || !matches_any(RELEASE_CHANGES, it));
         report(&differences)
     }
 }

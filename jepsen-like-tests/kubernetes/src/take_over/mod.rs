@@ -19,31 +19,38 @@ use inventory::{Inventory, Tolerance};
 /// over from itself, which shows that the checks demand no more than it does.
 ///
 /// *Errors*: a check failed.
-pub async fn run(programs: &Programs, successor: Api) -> Result<()> {
+pub async fn run(programs: &Programs, successor: Api, is_oldest: bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = ControlPlane::start(programs, folder.path()).await?;
-    let mut checks = Checks::default();
-    if let Err(error) = move_and_return(&mut cluster, successor, &mut checks).await {
+    let peers = rig::cache()?.join("oldest-kubernetes/bin");
+    let oldest = Programs { engram: programs.engram.clone(), peers };
+    let original = if is_oldest { &oldest } else { programs };
+    let mut cluster = ControlPlane::start(original, folder.path()).await?;
+    let mut checks = Checks { is_oldest, ..Checks::default() };
+    if let Err(error) = move_and_return(&mut cluster, programs, successor, &mut checks).await {
         checks.record("the suite runs to its end", Err(error.context(cluster.logs())));
     }
     if checks.failed > 0 {
         println!("the logs and the data are in {}", folder.keep().display());
     }
-    rig::finish("take-over", checks.passed, checks.failed, "engram-kubernetes take-over")
+    let again = format!("engram-kubernetes take-over{}", if is_oldest { " --oldest" } else { "" });
+    rig::finish("take-over", checks.passed, checks.failed, &again)
 }
 
-async fn move_and_return(
-    cluster: &mut ControlPlane<'_>,
+async fn move_and_return<'a>(
+    cluster: &mut ControlPlane<'a>,
+    programs: &'a Programs,
     successor: Api,
     checks: &mut Checks,
 ) -> Result<()> {
     contents::install_projects(cluster).await.context("installing the projects")?;
-    let token = contents::fill(cluster, "first").await.context("filling the cluster")?;
+    let token = contents::fill(cluster, "first", checks).await.context("filling the cluster")?;
 
+    let original = std::mem::replace(&mut cluster.programs, programs);
     hand_over(cluster, successor, "take-over", checks).await?;
     contents::check_behaviour(cluster, "first", &token, checks).await;
-    let token = contents::fill(cluster, "second").await.context("adding to the cluster")?;
+    let token = contents::fill(cluster, "second", checks).await.context("adding to the cluster")?;
 
+    cluster.programs = original;
     hand_over(cluster, Api::Upstream, "hand-back", checks).await?;
     contents::check_behaviour(cluster, "second", &token, checks).await;
     Ok(())
@@ -58,7 +65,8 @@ async fn hand_over(
 ) -> Result<()> {
     Inventory::read_when_stable(cluster.client()).await?;
     cluster.stop_controllers();
-    let before = Inventory::read(cluster.client()).await?;
+    let mut before = Inventory::read(cluster.client()).await?;
+    before.spans_releases = checks.is_oldest;
     println!("{phase}: {}", before.summary());
 
     cluster.replace_store_and_api_server(successor).await?;
@@ -85,6 +93,8 @@ async fn hand_over(
 /// Counts the checks. A failed check does not stop the later ones.
 #[derive(Debug, Default)]
 struct Checks {
+    /// Whether the cluster comes from the oldest supported release.
+    is_oldest: bool,
     passed: u64,
     failed: u64,
 }
