@@ -66,10 +66,13 @@ pub(crate) async fn select_for_joiner(context: &ServerContext) -> Result<SharedS
     if let Some(common) = SharedSettings::find_common(&live) {
         return Ok(common);
     }
-    let recorded = find_agreed(context).await?.unwrap_or(running);
+    let recorded = find_agreed(context).await?.unwrap_or_else(|| running.clone());
     let closest = live.iter().min_by_key(|it| it.list_differences(&recorded).len());
-    let mut chosen = closest.unwrap_or(&recorded).clone();
-    chosen.0.retain(|name, _| !name.starts_with("tls-san=") || recorded.0.contains_key(name));
+    let mut chosen = closest.unwrap_or(&running).clone();
+    chosen.0.retain(|name, _| {
+        let has_name = |settings: &SharedSettings| settings.0.contains_key(name);
+        !name.starts_with("tls-san=") || has_name(&recorded) || live.iter().all(has_name)
+    });
     Ok(chosen)
 }
 

@@ -219,9 +219,11 @@ async fn joining_server_gets_no_recorded_value_that_all_running_servers_have_dro
     dead.kill().await;
     for (server, other) in [(&mut second, "--store-arg=max-txn-ops=700"), (&mut first, "")] {
         server.stop().await;
-        server.start(&format!("init --{QUOTA}=222000000 {other}")).await;
+        server.start(&format!("init --{QUOTA}=222000000 --tls-san=new.example {other}")).await;
     }
-    assert_quota(&join("s3", &second, "--replace=s3 --yes").await, "222000000").await;
+    let third = join("s3", &second, "--replace=s3 --yes").await;
+    assert_quota(&third, "222000000").await;
+    assert_shows(&third, "new.example").await;
 }
 
 #[tokio::test]
