@@ -189,7 +189,7 @@ impl GivenSettings {
         // Only a value after an equals sign can be masked, so such a list is never shown. It does
         // not stop the start if a flag replaces it.
         for key in FLAG_LISTS {
-            if values.get(key).is_some_and(|all| all.iter().any(|it| lacks_equals_sign(it))) {
+            if values.get(key).is_some_and(|all| all.iter().any(|it| is_malformed(it))) {
                 ensure!(
                     self.flags.contains_key(key),
                     "{}: each entry of {key} must have the form --flag=value",
@@ -242,11 +242,14 @@ impl ResolvedSettings {
     }
 }
 
-/// Returns whether another character follows a flag's name, or a secret is left to the next entry.
-fn lacks_equals_sign(entry: &str) -> bool {
-    let name = name_of(entry);
-    name.contains(|it: char| !it.is_ascii_alphanumeric() && !"-.".contains(it))
-        || (!entry.contains('=') && mask_value(&name, "value") == SECRET_MASK)
+/// Returns whether an entry lacks the equals sign after its name, leaves a secret to the next
+/// entry, or has a second flag with a secret.
+fn is_malformed(entry: &str) -> bool {
+    let is_secret = |flag: &str| mask_value(&name_of(flag), "value") == SECRET_MASK;
+    let value = entry.trim().split_once('=').map_or("", |it| it.1);
+    name_of(entry).contains(|it: char| !it.is_ascii_alphanumeric() && !"-.".contains(it))
+        || (value.is_empty() && is_secret(entry))
+        || value.split([' ', ',', '\n']).skip(1).any(|it| it.starts_with("--") && is_secret(it))
 }
 
 fn parse_file(bytes: &[u8]) -> Result<FlagValues> {

@@ -15,7 +15,8 @@ use super::survey::open_api;
 use crate::folder::LocalServer;
 use crate::management::CONNECT_TIMEOUT;
 use crate::rollout::list_settings;
-use crate::shared_settings::name_of;
+use crate::rollout::trial::find_mistake;
+use crate::shared_settings::{FLAG_LISTS, name_of};
 
 const LOG_FIELDS: [&str; 4] = ["caller", "level", "msg", "ts"];
 const LOG_ENTRIES_MAX: usize = 2000;
@@ -26,7 +27,12 @@ pub(super) async fn add_local_details(local: &LocalServer, details: &mut Value) 
     let metrics = timeout(CONNECT_TIMEOUT, metrics).await.ok().flatten();
     details["api_metrics"] = json!(metrics.as_deref().map(|it| Vec::from_iter(it.lines())));
     details["kernel"] = json!(std::fs::read_to_string("/proc/sys/kernel/osrelease").ok());
-    details["settings"] = json!(list_settings(&local.state).ok());
+    let mut settings = list_settings(&local.state).ok();
+    // A secret is recognized by the name of its flag, and a rejected name may be misspelt.
+    if !matches!(find_mistake(&local.folder, None).await, Ok(None)) {
+        settings.iter_mut().for_each(|rows| rows.retain(|it| !FLAG_LISTS.contains(&&*it.name)));
+    }
+    details["settings"] = json!(settings);
     details["log"] = json!(read_log(local).await.as_deref().map(select_entries));
 }
 

@@ -11,7 +11,7 @@ use crate::shared_settings::{FlagValues, list_values, split_shared};
 /// One value of a setting, without secrets.
 #[derive(Serialize)]
 pub(crate) struct SettingRow {
-    pub(super) name: String,
+    pub(crate) name: String,
     pub(super) value: String,
     pub(super) origin: &'static str,
     pub(super) shared: bool,

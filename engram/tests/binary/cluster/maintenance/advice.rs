@@ -173,16 +173,25 @@ async fn bundle_has_all_sections_but_no_secret_or_stored_value() {
 }
 
 #[tokio::test]
-async fn bundle_has_no_secret_from_a_flag_without_an_equals_sign() {
+async fn bundle_has_no_secret_from_a_mistyped_flag() {
     let mut server = TestServer::new("s1");
     let path = server.write("c.yaml", "");
     server.start(&format!("init --store-only --config={path} {}", server.flags())).await;
-    for (number, separator) in [" ", ", ", ":"].into_iter().enumerate() {
-        server.write("c.yaml", &format!("store-arg: [discovery-password{separator}HIDDEN]"));
+    let mistakes = [
+        "discovery-password HIDDEN",
+        "discovery-password, HIDDEN",
+        "discovery-password=, HIDDEN",
+        "discovery-password:HIDDEN",
+        "--log-level=info --discovery-password=HIDDEN",
+        "discovery-pasword=HIDDEN",
+    ];
+    for (number, mistake) in mistakes.into_iter().enumerate() {
+        server.write("c.yaml", &format!("store-arg: [{mistake}]"));
         let line = format!("engram ctl --local=cluster doctor --bundle report{number}");
         let (_, text) = run_combined(&mut shell(&server, &line)).await;
-        assert!(text.contains("must have the form --flag=value"), "{text}");
+        let cause = if mistake.contains("pasword") { "pasword" } else { "the form --flag=value" };
+        assert!(text.contains(cause) && !text.contains("HIDDEN"), "{mistake}: {text}");
         let bundle = server.read(&format!("report{number}"));
-        assert!(bundle.contains("startup") && !bundle.contains("HIDDEN"));
+        assert!(bundle.contains("startup") && !bundle.contains("HIDDEN"), "{mistake}");
     }
 }
