@@ -27,7 +27,7 @@ use tower::{BoxError, service_fn};
 
 use crate::api::Api;
 use crate::clock::Clock;
-use crate::error::is_not_found;
+use crate::error::{is_conflict, is_not_found};
 
 /// The default name of the Lease in `kube-system`.
 pub const LEASE_NAME: &str = "engram-controllers";
@@ -393,14 +393,21 @@ impl Candidate {
     /// Releases the Lease so that the next leader can start immediately. If this fails, the next
     /// leader waits for the Lease to expire.
     async fn release(&self) {
-        let Ok(mut lease) = self.api.get(&self.election.lease).await else { return };
-        let spec = lease.spec.get_or_insert_default();
-        if spec.holder_identity.as_deref() != Some(self.election.identity.as_str()) {
-            return;
+        // The two attempts of an abandoned renewal can still take effect, and cause conflicts.
+        for _ in 0..3 {
+            let Ok(mut lease) = self.api.get(&self.election.lease).await else { return };
+            let spec = lease.spec.get_or_insert_default();
+            if spec.holder_identity.as_deref() != Some(self.election.identity.as_str()) {
+                return;
+            }
+            spec.holder_identity = Some(String::new());
+            spec.lease_duration_seconds = Some(1);
+            let outcome =
+                self.api.replace(&self.election.lease, &PostParams::default(), &lease).await;
+            if !outcome.is_err_and(|error| is_conflict(&error)) {
+                return;
+            }
         }
-        spec.holder_identity = Some(String::new());
-        spec.lease_duration_seconds = Some(1);
-        let _ = self.api.replace(&self.election.lease, &PostParams::default(), &lease).await;
     }
 }
 
@@ -433,6 +440,26 @@ mod tests {
             silence.map(|_| http::Response::builder().body(lease))
         });
         Client::new(respond, "default")
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn release_is_repeated_if_an_abandoned_renewal_causes_a_conflict() {
+        let (sender, writes) = watch::channel(0);
+        let respond = service_fn(move |request: http::Request<Body>| {
+            let is_write = request.method() == http::Method::PUT;
+            sender.send_modify(|count| *count += u32::from(is_write));
+            // The first write acquires the Lease.
+            let is_first_release = is_write && *sender.borrow() == 2;
+            let (code, body) = match is_first_release {
+                true => (409, r#"{"status": "Failure", "reason": "Conflict", "code": 409}"#),
+                false => (200, r#"{"metadata": {}, "spec": {"holderIdentity": "me"}}"#),
+            };
+            std::future::ready(http::Response::builder().status(code).body(body.to_owned()))
+        });
+        let election = Election::new("test", "me", Duration::from_secs(15));
+        let client = Client::new(respond, "default");
+        lead(client, election, CancellationToken::new(), |_| async {}).await;
+        assert_eq!(*writes.borrow(), 3);
     }
 
     #[tokio::test]

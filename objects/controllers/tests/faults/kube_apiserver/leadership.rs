@@ -22,7 +22,7 @@ pub(crate) async fn a_standby_takes_over_when_the_leader_stops(world: World) {
     let most = Arc::new(AtomicUsize::new(0));
     let candidate = |identity: &str, stop: CancellationToken| {
         let (leading, most) = (leading.clone(), most.clone());
-        let election = Election::new(LEASE_NAME, identity, Duration::from_secs(3));
+        let election = Election::new(LEASE_NAME, identity, Duration::from_secs(15));
         tokio::spawn(lead(world.client.clone(), election, stop, move |term| async move {
             let now = leading.fetch_add(1, Ordering::SeqCst) + 1;
             most.fetch_max(now, Ordering::SeqCst);
