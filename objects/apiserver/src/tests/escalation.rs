@@ -97,8 +97,9 @@ async fn create_on_update_requires_create_permission() {
     api.context.authorizers = Some(Arc::new(Authorizers::new(vec![Arc::new(AlwaysDeny)])));
     let rejection = api.update(&format!("{path} two"), named("two")).await;
     let rejection = rejection.expect_err("ann may not create it");
-    let expected =
-        "leases.coordination.k8s.io \"two\" is forbidden: alwaysdeny: Everything is forbidden.";
+    let expected = "leases.coordination.k8s.io \"two\" is forbidden: User \"ann\" cannot create \
+                    resource \"leases\" in API group \"coordination.k8s.io\" in the namespace \
+                    \"default\": alwaysdeny: Everything is forbidden.";
     assert_eq!((rejection.code, rejection.message.as_str()), (403, expected));
     // An update of an existing object needs no further check, because the HTTP handler has already
     // authorized it.

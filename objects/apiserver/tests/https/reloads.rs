@@ -32,7 +32,8 @@ async fn a_cache_that_cannot_reload_fails_only_its_own_resource() {
     server.post(MAPS, &json!({"metadata": {"name": "a"}})).await;
     let (list, one) = (format!("{MAPS}?resourceVersion=0"), format!("{MAPS}/a?resourceVersion=0"));
     server.get_until(&one, |it| it.code == 200).await;
-    miss_change(&storage, &["/configmaps/"], other.request("DELETE", &one, &[], "")).await;
+    let path = format!("{MAPS}/a");
+    miss_change(&storage, &["/configmaps/"], other.request("DELETE", &path, &[], "")).await;
     server.get_until(&list, |it| it.code == 429).await;
     assert_eq!(server.get(&one).await.code, 404);
     for path in ["/readyz", "/api/v1/secrets?resourceVersion=0"] {
