@@ -203,7 +203,8 @@ impl Walk<'_> {
         let mut next = names.next();
         let mut failed = None;
         map.retain(|name, value| {
-            while next.is_some_and(|field| field.json.as_str() < name.as_str()) {
+            // Most names differ in their first byte, so this is quicker than a call of `memcmp`.
+            while next.is_some_and(|field| field.json.bytes().lt(name.bytes())) {
                 next = names.next();
             }
             let Some(field) = next.filter(|field| field.json == name) else {

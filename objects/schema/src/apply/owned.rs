@@ -66,9 +66,9 @@ pub fn reconcile_with_schema(layout: Layout<'_>, fields: &FieldSet) -> Option<Fi
 
 /// Returns whether the set contains parts of an atomic value.
 fn has_parts_of_atomic(layout: Layout<'_>, fields: SetNode<'_>) -> bool {
-    fields.nodes().any(|(name, node)| {
+    fields.nodes().filter(|(_, node)| node.has_inner()).any(|(name, node)| {
         let (inside, _) = child_layout(layout, name);
-        node.has_inner() && (is_atomic(inside) || has_parts_of_atomic(inside, node))
+        is_atomic(inside) || has_parts_of_atomic(inside, node)
     })
 }
 

@@ -134,7 +134,14 @@ fn reject(error: impl std::error::Error) -> Mismatch {
 
 fn time(value: &mut Value) -> WalkResult {
     let time = Time::parse(text(value)?).map_err(reject).and_then(check_year_range)?;
-    *value = if time == Time::ZERO { Value::Null } else { Value::String(time.to_seconds_text()) };
+    // The parser accepts no other spelling of this length with colons in these places.
+    let is_canonical =
+        |text: &str| matches!(text.as_bytes().get(13..), Some([b':', _, _, b':', _, _, b'Z']));
+    if time == Time::ZERO {
+        *value = Value::Null;
+    } else if !value.as_str().is_some_and(is_canonical) {
+        *value = Value::String(time.to_seconds_text());
+    }
     Ok(())
 }
 
