@@ -94,7 +94,12 @@ impl Default for Options {
             sim_nodes: 3,
             workers: 5,
             // The garbage collector spends most of its time waiting for the server.
-            workers_by_controller: [("garbage-collector-controller", 20)].into(),
+            workers_by_controller: [
+                ("garbage-collector-controller", 20),
+                // A new node takes no pods until this controller has removed its taint.
+                ("node-lifecycle-controller", 20),
+            ]
+            .into(),
             rate: None,
             scheduler_rate: None,
             start_interval: Duration::ZERO,
