@@ -167,6 +167,8 @@ async fn verify_needs_a_timeline_whenever_a_restore_does() {
     let report = shell.json("backup list archive").await;
     let first = report["periods"][0]["timeline"].as_str().expect("a name");
     let mut wiped = shell.member(&ports, 0, "--backup-url=archive --data-dir=wiped").await;
+    // Without a write of its own, its history can be the beginning of the first timeline.
+    wiped.put("b", "2").await;
     let mut backoff = Backoff::start();
     while shell.json("backup list archive").await["periods"][1].is_null() {
         backoff.pause("the second timeline has no snapshot").await;

@@ -93,6 +93,16 @@ fn find_session(shared: &Shared) -> Option<Session> {
     shared.session().filter(|_| shared.is_writer() && !shared.is_stopping())
 }
 
+/// Returns whether a timeline passes through the session's folder and goes on without this store,
+/// which is at `index`. A wiped store repeats the first entries of its predecessor, and a disk that
+/// was set back has an earlier state.
+fn is_ahead(timeline: &Timeline, session: &Session, index: u64) -> bool {
+    let last = &timeline.last_folder().name;
+    let is_passed = |it: &Folder| it.name == session.folder && it.end.index < timeline.end.index;
+    timeline.list_folders().any(is_passed)
+        && (last.timeline() != session.folder.timeline() || timeline.end.index > index)
+}
+
 fn interrupted() -> ArchiveError {
     ArchiveError::Unavailable("the upload of changes was interrupted".to_owned())
 }
@@ -200,6 +210,14 @@ impl UpkeepStep<'_> {
             (shared.now(), shared.buffer.end().index, shared.state.lock().written);
         let (session, all, at) = self.list(&archive)?;
         let (own, uptime_ms) = (&all[at], session.uptime_ms(time));
+        if is_ahead(own, &session, index) {
+            // The store may leave that history with its next entry. It must neither rely on the
+            // snapshots of that history nor prune it.
+            let newest = SnapshotFile::parse(&session.head.snapshot_path).map(|it| (it, 0));
+            shared.state.lock().unrestorable_since.take_if(|_| newest.is_some());
+            self.upkeep.last_survey = Some(LastSurvey { time, index, written, newest });
+            return Ok(());
+        }
         let survey =
             Survey { archive: &archive, all: &all, own, folder: &session.folder, uptime_ms };
         let (damaged_files, restorable_from) = self.find_damage(&survey)?;
