@@ -26,6 +26,9 @@ const MERGED_BATCHES: usize = 300;
 const FOLDER_FILES: usize = 500;
 /// How long a member that no longer leads, or that stops, tries to upload its last changes.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval between the heads of a local archive while new files show its progress. No other
+/// member reads that head, and writing it wears the disk as much as a file of changes.
+const BUSY_HEAD_INTERVAL: Duration = Duration::from_secs(120);
 
 pub(super) struct Uploader {
     shared: Arc<Shared>,
@@ -52,6 +55,8 @@ enum Role {
 struct OpenFolder {
     /// The time and the content of the last upload of the head.
     saved_head: Option<(Duration, TimelineHead)>,
+    /// The time of the last upload of changes.
+    uploaded_at: Option<Duration>,
     keys: Option<ClusterKeys>,
     files: usize,
     /// The batches since the last merge, including those whose upload may have failed.
@@ -175,6 +180,7 @@ impl Uploader {
         shared.storage()?.put(&path, file)?;
         shared.update_head(&session.id, |head| (head.end, head.confirmed_ms) = (Some(end), 0));
         shared.buffer.release(end);
+        self.folder.uploaded_at = Some(shared.now());
         let mut state = shared.state.lock();
         state.written.plain += entries.changes.len() as u64;
         state.written.stored += stored;
@@ -263,8 +269,15 @@ impl Uploader {
         let Some(Session { id, head, .. }) = shared.session() else { return Ok(()) };
         let events =
             |it: &TimelineHead| (it.snapshot, it.rehearsed_ms, it.damaged_files, it.pruned_index);
+        // A node renews its Lease slightly less often than the head is due.
+        let is_busy = |at| shared.now().saturating_sub(at) < shared.head_interval() * 3 / 2;
+        let interval =
+            match shared.settings.is_local && self.folder.uploaded_at.is_some_and(is_busy) {
+                true => BUSY_HEAD_INTERVAL,
+                false => shared.head_interval(),
+            };
         let is_recent = self.folder.saved_head.as_ref().is_some_and(|(at, saved)| {
-            shared.now().saturating_sub(*at) < shared.head_interval()
+            shared.now().saturating_sub(*at) < interval
                 && events(saved) == events(&head)
                 && saved.predecessors == head.predecessors
         });

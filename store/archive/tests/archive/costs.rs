@@ -65,6 +65,32 @@ fn the_reference_gives_the_requests_per_day() {
     assert!(page.contains(&rows), "the page lacks:\n{rows}");
 }
 
+#[test]
+fn a_heartbeat_costs_a_local_archive_one_file_and_a_pause_is_still_confirmed() {
+    let world = World::default();
+    let ((bucket, counts), store) = (count_requests(&world, false), world.create_store());
+    let settings = ArchiveSettings { is_local: true, ..settings() };
+    let writer = world.create_writer(&store, settings, bucket);
+    world.archive(&store, &writer, "value");
+    counts.lock().clear();
+    let wait = |seconds| {
+        for _ in 0..seconds {
+            world.pass(SECOND);
+            assert!(writer.upload());
+        }
+    };
+    for _ in 0..60 {
+        store.put(b"heartbeat");
+        wait(11);
+    }
+    let puts = counts.lock()[&BucketRequest::Put];
+    assert!((60..=66).contains(&puts), "{puts} files");
+    wait(15);
+    let timeline = &world.timelines()[0];
+    assert_eq!(timeline.end, store.position());
+    assert!(timeline.complete_until_ms() >= timeline.end.time_ms + 15_000);
+}
+
 /// Returns the requests of a new leader up to its first upload, after former leaders and uploads.
 fn count_resumption(leaders: usize, uploads: usize, forbids_deletion: bool) -> u64 {
     let world = World::default();
