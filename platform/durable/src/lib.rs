@@ -6,9 +6,9 @@
 //!
 //! Must not know: the Raft log and the engine, which reach the disk through their seams.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, symlink};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, symlink};
 use std::path::Path;
 use std::time::Duration;
 
@@ -64,6 +64,37 @@ pub fn replace_pair(certificate: (&Path, &str), key: (&Path, &str)) -> io::Resul
 /// Creates a symbolic link, and replaces any file of that name.
 pub fn replace_link(path: &Path, target: &Path) -> io::Result<()> {
     publish(path, |staged| symlink(target, staged).and_then(|()| fs::rename(staged, path)))
+}
+
+/// Creates and locks the temporary file of a backup, in place of one that a killed backup has left.
+///
+/// Invariant: only the holder of the lock removes or renames the file, so the caller must keep it
+/// open until then.
+pub fn create_part(path: &Path) -> io::Result<File> {
+    let open = |is_new: bool| {
+        let file =
+            File::options().read(true).write(true).create_new(is_new).mode(PRIVATE).open(path)?;
+        file.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => ErrorKind::AlreadyExists.into(),
+            TryLockError::Error(error) => error,
+        })?;
+        // Until it was locked, another backup could remove the file.
+        let inode = file.metadata()?.ino();
+        let is_in_place = path.symlink_metadata().is_ok_and(|it| it.ino() == inode);
+        if is_in_place { Ok(file) } else { Err(io::Error::from(ErrorKind::AlreadyExists)) }
+    };
+    let remove_leftover = || {
+        let _locked = path.symlink_metadata()?.is_file().then(|| open(false)).transpose()?;
+        fs::remove_file(path)
+    };
+    let created = match remove_leftover() {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => open(true),
+    };
+    created.map_err(|error| match error.kind() {
+        ErrorKind::AlreadyExists => io::Error::other("another backup is writing it"),
+        _ => error,
+    })
 }
 
 /// Renames a file within its folder. The caller has written and synced the file.
@@ -155,5 +186,29 @@ mod tests {
         replace(&file, "new").unwrap();
         assert_eq!(fs::read(&file).unwrap(), b"new");
         assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn simultaneous_backups_never_take_each_others_part() {
+        let folder = tempfile::tempdir().unwrap();
+        let part = folder.path().join("part");
+        let save_often = |writer: u8| {
+            let own = folder.path().join(writer.to_string());
+            let parts = std::iter::repeat_with(|| create_part(&part)).flatten();
+            for (round, mut file) in parts.take(500).enumerate() {
+                file.write_all(&[writer]).unwrap();
+                // Every other backup is killed, and leaves its part behind.
+                if round % 2 == 0 {
+                    fs::rename(&part, &own).unwrap();
+                    assert_eq!(fs::read(&own).unwrap(), [writer]);
+                }
+            }
+        };
+        drop(create_part(&part).unwrap());
+        std::thread::scope(|scope| {
+            for writer in 0..4 {
+                scope.spawn(move || save_often(writer));
+            }
+        });
     }
 }

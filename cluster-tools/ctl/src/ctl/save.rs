@@ -3,9 +3,8 @@
 //! Invariants: the file is complete or unchanged; only an earlier backup of the same kind is
 //! replaced, so a snapshot never takes the place of a file that has a cluster's keys.
 
-use std::fs::{self, File, Metadata, TryLockError};
+use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -50,7 +49,7 @@ impl SaveOptions {
         self.check_replaceable(local)?;
         let path = std::path::absolute(&self.file)?;
         let part = path.with_added_extension("engram-part");
-        let file = create_part(&part).map_err(|error| {
+        let file = durable::create_part(&part).map_err(|error| {
             io::Error::new(error.kind(), format!("cannot write {}: {error}", self.file.display()))
         })?;
         let saved = maintenance::save(global, &part).await.and_then(|(bytes, _)| {
@@ -95,16 +94,4 @@ impl SaveOptions {
             || format!("Saved {name} ({} KiB).\n{remark}", bytes >> 10),
         )
     }
-}
-
-/// Creates and locks the temporary file, in place of one that a killed backup has left.
-fn create_part(path: &Path) -> io::Result<File> {
-    if File::open(path).is_ok_and(|it| matches!(it.try_lock(), Err(TryLockError::WouldBlock))) {
-        return Err(io::Error::other("another backup is writing it"));
-    }
-    // If the removal fails, so does the creation.
-    drop(fs::remove_file(path));
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-    file.lock()?;
-    Ok(file)
 }
