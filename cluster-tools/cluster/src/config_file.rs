@@ -23,8 +23,6 @@ use super::shared_settings::{
 };
 
 const DEFAULT_FILE: &str = "/etc/engram/cluster.yaml";
-/// The endings of the settings whose files restrict access, and take effect without a restart.
-const RELOADED_POLICIES: [&str; 3] = ["authentication-config", "authorization-config", "crl-file"];
 
 /// The settings that `init` or `join` was given, which are stored for later starts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -239,16 +237,12 @@ impl ResolvedSettings {
         self.received.clone().overlay(self.own.clone())
     }
 
-    /// Returns the settings in use by a server that has started with these. Its own policies may
-    /// have been edited since, whereas it has copies of the files of received settings.
+    /// Returns the settings in use by this process, if it has started with these. It may have
+    /// reloaded its own files since, whereas it has copies of the files of received settings.
     pub(crate) fn read_in_use(&self) -> SettingsInUse {
-        let own = self.own.0.iter();
-        let reloaded = own
-            .filter(|(name, _)| RELOADED_POLICIES.iter().any(|end| name.ends_with(end)))
-            .filter_map(|(name, setting)| Some((name.clone(), setting.read_again(name)?)));
         SettingsInUse {
             machine: drop_shared(&self.local, |_| true),
-            shared: self.shared().overlay(SharedSettings(reloaded.collect())),
+            shared: self.received.clone().overlay(self.own.follow_reloads()),
         }
     }
 

@@ -86,6 +86,25 @@ pub fn log_if_expiring(path: &Path, remaining_s: i64) {
     }
 }
 
+/// The contents of files, by their absolute paths.
+pub type FileContents = BTreeMap<PathBuf, Arc<[u8]>>;
+
+static ACCEPTED: RwLock<FileContents> = RwLock::new(BTreeMap::new());
+
+/// Returns the last content that this process has accepted from each file that it reloads. The file
+/// itself may have become invalid since, or be gone. If two values share a file, either counts.
+pub fn list_accepted() -> FileContents {
+    ACCEPTED.read().clone()
+}
+
+/// Records valid files for [`list_accepted`], all at once, so that a key stays with its
+/// certificate. [`Reloading`] does this itself.
+pub fn record_accepted(files: &BTreeMap<PathBuf, Vec<u8>>) {
+    ACCEPTED.write().extend(files.iter().map(|(path, content)| {
+        (std::path::absolute(path).unwrap_or_else(|_| path.clone()), content.as_slice().into())
+    }));
+}
+
 /// A file as it was last read.
 #[derive(Clone)]
 struct FileCopy {
@@ -111,6 +130,8 @@ pub struct FileReader {
     has_rejected: bool,
     /// Whether the value is built from a configuration file, which selects the log messages.
     is_configuration: bool,
+    /// Whether the value's owner calls [`record_accepted`] after a reload.
+    is_deferred: bool,
 }
 
 impl FileReader {
@@ -132,6 +153,13 @@ impl FileReader {
     pub fn read_configuration(&mut self, path: &Path) -> Result<Vec<u8>, FileError> {
         self.is_configuration = true;
         self.read(path)
+    }
+
+    /// Returns the files that were read, for a value that takes effect some time after a reload.
+    /// The caller passes them to [`record_accepted`] at that time.
+    pub fn defer_acceptance(&mut self) -> BTreeMap<PathBuf, Vec<u8>> {
+        self.is_deferred = true;
+        self.used.clone()
     }
 
     /// Returns the sorted paths of the files in a folder of configuration files. Adding or removing
@@ -277,6 +305,7 @@ impl<T: Send + Sync + 'static> Reloading<T> {
     ) -> Result<Arc<Self>, E> {
         let mut reader = FileReader::default();
         let value = Arc::new(load(&mut reader)?);
+        record_accepted(&reader.used);
         let reloading = Arc::new(Reloading {
             load: Box::new(move |reader| Ok(load(reader)?)),
             value: RwLock::new((value, std::mem::take(&mut reader.expiries))),
@@ -330,6 +359,10 @@ impl<T> Reloading<T> {
         match (self.load)(&mut reader) {
             Ok(_) if reader.has_rejected && reader.used == last.used => {}
             Ok(value) => {
+                // Order: a backup has the new files as soon as a client can see their effect.
+                if !reader.is_deferred {
+                    record_accepted(&reader.used);
+                }
                 *self.value.write() = (Arc::new(value), reader.expiries);
                 last.used = reader.used;
                 let path = path.display().to_string();

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use credentials::TrustedCertificates;
 use credentials::pem::{self, PemError};
+use credentials::reload::record_accepted;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 use x509_parser::prelude::{CertificateRevocationList, FromDer as _};
@@ -96,14 +97,16 @@ fn system_cas() -> PathBuf {
 }
 
 /// Loads the revoked serial numbers from a CRL file in DER or PEM format. Compat: as in etcd, only
-/// serial numbers are compared, not the issuer.
-pub(super) fn load_revoked_serials(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
+/// serial numbers are compared, not the issuer. A valid file is [recorded](record_accepted).
+pub fn load_revoked_serials(file: &Path) -> Result<HashSet<Vec<u8>>, TlsError> {
     let bytes = read(file)?;
     let unreadable =
         || TlsError(format!("{}: it is not a certificate revocation list", file.display()));
     let mut blocks = pem::file_blocks(&bytes).map_err(|_| unreadable())?.into_iter();
-    let der = blocks.find(|block| block.label == "X509 CRL").map_or(bytes, |block| block.contents);
-    let (_, list) = CertificateRevocationList::from_der(&der).map_err(|_| unreadable())?;
+    let block = blocks.find(|block| block.label == "X509 CRL");
+    let der = block.as_ref().map_or(&bytes, |block| &block.contents);
+    let (_, list) = CertificateRevocationList::from_der(der).map_err(|_| unreadable())?;
+    record_accepted(&[(file.to_owned(), bytes.clone())].into());
     let serials = list.iter_revoked_certificates();
     Ok(serials.map(|entry| entry.user_certificate.to_bytes_be()).collect())
 }

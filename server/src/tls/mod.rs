@@ -25,6 +25,7 @@ use std::sync::Arc;
 pub use certificate::PeerCertificate;
 pub(crate) use client::client_config;
 pub(crate) use expiry::Expiry;
+pub use files::load_revoked_serials;
 pub(crate) use handshake::{RejectionReason, accept, close_after_alert};
 pub(crate) use recheck::CertificateRecheck;
 pub use side::TlsSide;

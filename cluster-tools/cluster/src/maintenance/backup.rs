@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -99,7 +99,7 @@ pub(super) async fn save(local: &LocalServer, path: &Path) -> Result<SavedCluste
         help::print_error(&format!("the backup may lack the latest writes: no quorum ({error})"));
     }
     let part = PathBuf::from(format!("{name}.engram-part"));
-    let mut file = create_part(&part).with_context(|| format!("cannot write {name}"))?;
+    let mut file = durable::create_part(&part).with_context(|| format!("cannot write {name}"))?;
     let written = write(local, &store, &mut file).await;
     let saved = written.and_then(|()| Ok(durable::rename(&part, path)?));
     saved
@@ -183,25 +183,20 @@ fn find_manifest(file: &File) -> Option<(u64, u64)> {
     (length <= MANIFEST_BYTES_MAX).then_some((end.checked_sub(length)?, length))
 }
 
-/// Creates the temporary file, in place of one that a killed backup has left.
-fn create_part(path: &Path) -> Result<File> {
-    ensure!(!super::workspace::is_locked(path), "another backup is writing it");
-    // If the removal fails, so does the creation.
-    drop(fs::remove_file(path));
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-    file.lock()?;
-    Ok(file)
-}
-
-fn warn_of_edits(report: &SettingsReport) {
+fn warn_of_settings(report: &Result<SettingsReport>) {
+    let report = match report {
+        Ok(report) => report,
+        Err(error) => {
+            return help::print_error(&format!(
+                "the backup has the unchecked settings of the next start: {error:#}"
+            ));
+        }
+    };
     if report.is_edited {
-        help::print_error("the backup has the settings of the last start, not those of the next");
+        help::print_error("the backup has the settings in use, without edits that do not apply");
     }
-    for name in report.in_use.iter().flat_map(|it| it.shared.list_differences(&report.running)) {
-        help::print_error(&format!(
-            "the backup has the edited file of {name} unchecked; if it is invalid, a restore needs \
-             a valid file in that flag"
-        ));
+    if let Some(Err(error)) = report.in_use.as_ref().map(|it| it.shared.check_complete()) {
+        help::print_error(&format!("the backup may lack a file: {error}"));
     }
 }
 
@@ -215,9 +210,9 @@ async fn write(local: &LocalServer, store: &StoreClient, file: &mut File) -> Res
     bbolt::check_trailer(&*file).context("the store sent a damaged snapshot")?;
     let report =
         Contact::make(local, local.state.server.clone()).await.reply.map_err(anyhow::Error::msg)?;
-    let settings = SettingsReport::fetch(local, &local.state.server).await.ok();
-    settings.iter().for_each(warn_of_edits);
-    let running = settings.and_then(|it| it.in_use);
+    let settings = SettingsReport::fetch(local, &local.state.server).await;
+    warn_of_settings(&settings);
+    let running = settings.ok().and_then(|it| it.in_use);
     if let Err(error) = local.state.given.read_file() {
         let rest = if running.is_some() { ", except for the settings in use" } else { "" };
         help::print_error(&format!("the backup lacks the configuration file{rest}: {error:#}"));

@@ -29,7 +29,7 @@ pub(crate) struct SettingsReport {
     /// Whether the server serves clients, has saved its settings, and plans no restart.
     pub(super) is_settled: bool,
     pub(crate) running: SharedSettings,
-    /// It differs from `running` in the policies that the server reloads.
+    /// It differs from `running` in the files that the server has reloaded.
     pub(crate) in_use: Option<SettingsInUse>,
     /// The shared settings of the next start, or the reason why they cannot be read.
     pub(super) pending: Result<SharedSettings, String>,

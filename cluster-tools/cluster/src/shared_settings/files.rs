@@ -3,13 +3,15 @@
 //! Invariant: a copy is written only into the given folder, whatever its original path is.
 
 use std::collections::BTreeMap;
+use std::io::Read as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use credentials::digest::sha256_hex;
+use credentials::reload::FileContents;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use server::config::decode_text;
@@ -48,30 +50,51 @@ impl PolicyFiles {
     pub(super) fn capture(&mut self, name: &str, value: &str) -> String {
         map_value(name, value, |path| {
             let path = resolve(Path::new(""), path);
-            self.read(name, &path);
+            self.read(name, &path, &read_from_disk);
             path
         })
     }
 
-    fn read(&mut self, name: &str, path: &str) {
+    /// Returns the files that the values of the setting `name` need, with the `accepted` contents
+    /// in place of these. A reloaded file can name other files than before.
+    pub(super) fn follow_reloads(
+        &self,
+        name: &str,
+        values: &[String],
+        accepted: &FileContents,
+    ) -> Self {
+        let source = |path: &str| match (self.0.get(path), accepted.get(Path::new(path))) {
+            (Some(PolicyFile::Missing(cause)), _) => bail!("{cause}"),
+            (_, Some(content)) => Ok(content.to_vec()),
+            (Some(PolicyFile::Base64(content)), None) => Ok(STANDARD.decode(content)?),
+            (None, None) => read_from_disk(path),
+        };
+        let mut files = Self::default();
+        for value in values {
+            map_value(name, value, |path| {
+                files.read(name, path, &source);
+                String::new()
+            });
+        }
+        files
+    }
+
+    fn read(&mut self, name: &str, path: &str, source: &dyn Fn(&str) -> Result<Vec<u8>>) {
         if self.0.contains_key(path) {
             return;
         }
-        let read = || {
-            let metadata = std::fs::metadata(path)?;
-            ensure!(metadata.is_file(), "it is not a regular file");
-            ensure!(metadata.len() <= FILE_BYTES_MAX, "it is larger than 512 KiB");
+        let bytes = source(path).and_then(|bytes| {
+            ensure!(bytes.len() as u64 <= FILE_BYTES_MAX, "it is larger than 512 KiB");
             ensure!(self.0.len() < FILES_MAX, "the setting names more than {FILES_MAX} files");
-            Ok(std::fs::read(path)?)
-        };
-        let bytes = read();
+            Ok(bytes)
+        });
         let file = match &bytes {
             Ok(bytes) => PolicyFile::Base64(STANDARD.encode(bytes)),
             Err(error) => PolicyFile::Missing(error.to_string()),
         };
         self.0.insert(path.to_owned(), file);
         map_document(name, path, &bytes.unwrap_or_default(), |named| {
-            self.read(name, &named);
+            self.read(name, &named, source);
             named
         });
     }
@@ -119,6 +142,14 @@ impl PolicyFiles {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+/// Reads a file up to the first byte beyond the limit.
+fn read_from_disk(path: &str) -> Result<Vec<u8>> {
+    ensure!(std::fs::metadata(path)?.is_file(), "it is not a regular file");
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn resolve(folder: &Path, path: &str) -> String {

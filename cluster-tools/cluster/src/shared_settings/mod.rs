@@ -14,6 +14,7 @@ use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use credentials::digest::sha256_hex;
+use credentials::reload::list_accepted;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use server::config::mask_value;
@@ -62,6 +63,21 @@ impl SharedSettings {
             let Some((name, value)) = split_shared(key, text) else { continue };
             let setting = all.0.entry(name.clone()).or_default();
             setting.values.extend(value.map(|value| setting.files.capture(&name, value)));
+        }
+        all
+    }
+
+    /// Returns these settings with the last content that this process has accepted from each file.
+    pub(crate) fn follow_reloads(&self) -> Self {
+        // The member looks for a new revocation list only in a handshake.
+        let lists = self.0.iter().filter(|(name, _)| name.ends_with("crl-file"));
+        for path in lists.flat_map(|(_, it)| &it.values).map(Path::new).filter(|it| it.is_file()) {
+            // After an error, the last valid list stays accepted.
+            drop(server::tls::load_revoked_serials(path));
+        }
+        let (mut all, accepted) = (self.clone(), list_accepted());
+        for (name, setting) in &mut all.0 {
+            setting.files = setting.files.follow_reloads(name, &setting.values, &accepted);
         }
         all
     }
@@ -173,14 +189,10 @@ impl SharedSetting {
     /// Returns the setting with the files that its paths name on this machine, if it has files and
     /// all are here. Files of other users do not count, because anyone might have created them.
     pub(crate) fn read_originals(&self, name: &str) -> Option<Self> {
-        self.read_again(name).filter(|it| it.files.are_trusted())
-    }
-
-    /// Returns the setting with the present content of its files, if it has files and all are here.
-    pub(crate) fn read_again(&self, name: &str) -> Option<Self> {
         let mut files = PolicyFiles::default();
         let values = self.values.iter().map(|value| files.capture(name, value)).collect();
-        (!files.is_empty() && files.find_missing().is_none()).then_some(Self { values, files })
+        let is_usable = !files.is_empty() && files.find_missing().is_none() && files.are_trusted();
+        is_usable.then_some(Self { values, files })
     }
 
     pub(crate) fn digest_without_files(&self) -> String {

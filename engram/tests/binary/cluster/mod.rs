@@ -5,6 +5,7 @@ mod keys;
 mod maintenance;
 mod manifests;
 mod rejections;
+mod reloaded_files;
 mod repair;
 pub(crate) mod rig;
 mod security;

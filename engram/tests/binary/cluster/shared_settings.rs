@@ -292,39 +292,6 @@ async fn backups_keep_the_settings_in_use_while_the_file_has_a_mistake() {
 }
 
 #[tokio::test]
-async fn join_waits_while_a_server_may_have_reloaded_an_edited_policy() {
-    const POLICY: &str = "apiVersion: apiserver.config.k8s.io/v1\n\
-        kind: AuthorizationConfiguration\nauthorizers:\n- {type: RBAC, name: rbac}\n";
-    let mut first = TestServer::new("s1");
-    let path = first.write("policy.yaml", &format!("{POLICY}- {{type: Node, name: node}}"));
-    let flag = format!("--apiserver-arg=authorization-config={path}");
-    first.start(&format!("init {flag} {}", first.flags())).await;
-    first.write("policy.yaml", POLICY);
-    let mut second = TestServer::new("s2");
-    second.spawn(&format!("{} {} --wait=5m", first.invite().await, second.flags()));
-    let reason = "authorization-config has been edited on s1";
-    wait_until("the reason", async || second.read("stderr").contains(reason)).await;
-    assert_eq!(first.count_members().await, (1, 0));
-    first.write("policy.yaml", &format!("{POLICY}- {{type: Node, name: node}}"));
-    second.wait_until_ready().await;
-}
-
-#[tokio::test]
-async fn backup_names_an_edited_policy_and_is_restored_with_a_valid_one() {
-    const POLICY: &str = "{apiVersion: apiserver.config.k8s.io/v1, \
-        kind: AuthorizationConfiguration, authorizers: [{type: RBAC, name: rbac}]}";
-    let [mut first, mut restored] = ["s1", "s2"].map(TestServer::new);
-    let [own, valid] = [&first, &restored]
-        .map(|it| format!("--apiserver-arg=authorization-config={}", it.write("z.yaml", POLICY)));
-    first.start(&format!("init {own} {}", first.flags())).await;
-    first.write("z.yaml", "authorizers: [");
-    let text = first.ok(&format!("backup {}", restored.write("saved", ""))).await;
-    assert!(text.contains("authorization-config unchecked"), "{text}");
-    first.kill().await;
-    restored.start(&format!("restore saved --yes {valid} {}", restored.flags())).await;
-}
-
-#[tokio::test]
 async fn failed_start_with_a_local_value_keeps_the_setting_of_the_cluster() {
     let setting = "store-arg=auth-token=simple";
     let [first] = start_cluster(&format!("--store-only --{setting}")).await;

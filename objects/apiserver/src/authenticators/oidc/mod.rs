@@ -11,6 +11,8 @@ mod issuer;
 mod keys;
 mod mapping;
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use api_base::access::authn::{TokenCheck, TokenOwner, TokenRejection};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use credentials::Token;
-use credentials::reload::{CHECK_INTERVAL, Reloading};
+use credentials::reload::{CHECK_INTERVAL, Reloading, record_accepted};
 use futures::future::join_all;
 
 pub(crate) use self::file::AnonymousSettings;
@@ -34,9 +36,15 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct OidcTokenCheck {
     /// The latest valid content of the configuration.
-    configured: Arc<Reloading<AuthenticationSettings>>,
+    configured: Arc<Reloading<ConfiguredSettings>>,
     active: ArcSwap<AuthenticationSettings>,
     own_audiences: Vec<String>,
+}
+
+/// Valid settings, and the files from which they were read.
+struct ConfiguredSettings {
+    settings: Arc<AuthenticationSettings>,
+    files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 impl OidcTokenCheck {
@@ -47,9 +55,13 @@ impl OidcTokenCheck {
         own_audiences: Vec<String>,
     ) -> Result<Self, ConfigurationError> {
         let first_anonymous = OnceLock::new();
-        let configured =
-            Reloading::new(move |reader| source.read(reader, &own_issuers, &first_anonymous))?;
-        Ok(Self { active: ArcSwap::new(configured.current()), configured, own_audiences })
+        let configured = Reloading::new(move |reader| {
+            let settings = source.read(reader, &own_issuers, &first_anonymous).map(Arc::new);
+            settings
+                .map(|settings| ConfiguredSettings { settings, files: reader.defer_acceptance() })
+        })?;
+        let active = ArcSwap::new(Arc::clone(&configured.current().settings));
+        Ok(Self { configured, active, own_audiences })
     }
 
     /// Returns the file's settings for anonymous requests, which never change.
@@ -72,7 +84,8 @@ impl OidcTokenCheck {
     async fn apply_changes(&self) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let wanted = self.configured.current();
+            let configured = self.configured.current();
+            let wanted = Arc::clone(&configured.settings);
             if Arc::ptr_eq(&wanted, &self.active.load_full()) {
                 continue;
             }
@@ -82,6 +95,7 @@ impl OidcTokenCheck {
                 tracing::warn!("the new authentication configuration is waiting for an issuer");
                 tokio::time::sleep(RETRY_INTERVAL).await;
             } else {
+                record_accepted(&configured.files);
                 self.active.store(wanted);
             }
         }

@@ -1,0 +1,107 @@
+//! Tests that joins and backups get the files that a server uses, whatever is on its disk.
+
+use std::fs;
+
+use super::rig::TestServer;
+use crate::support::*;
+
+const RELOADED: &str = "reloaded a configuration";
+const REJECTED: &str = "failed to reload a configuration";
+
+fn policy(name: &str) -> String {
+    format!(
+        "{{apiVersion: apiserver.config.k8s.io/v1, kind: AuthorizationConfiguration, \
+         authorizers: [{{type: RBAC, name: rbac}}]}} # {name}"
+    )
+}
+
+async fn start_with_policy(kind: &str, text: &str) -> TestServer {
+    let mut server = TestServer::new("s1");
+    let flag = format!("--apiserver-arg={kind}-config={}", server.write("policy.yaml", text));
+    server.start(&format!("init {flag} {}", server.flags())).await;
+    server
+}
+
+async fn edit_policy(server: &TestServer, text: &str, message: &str) {
+    let count = || server.read("stderr").matches(message).count();
+    let before = count();
+    server.write("policy.yaml", text);
+    wait_until(message, async || count() > before).await;
+}
+
+/// Restores a source on another machine, and returns that server's copy of its only policy file.
+async fn restore_file(source: &str) -> Vec<u8> {
+    let mut restored = TestServer::new("s2");
+    restored.start(&format!("restore {source} --yes {}", restored.flags())).await;
+    let first_in = |folder| fs::read_dir(folder).expect("listed").flatten().next().expect("a copy");
+    fs::read(first_in(first_in(restored.folder().join("pki/settings")).path()).path())
+        .expect("read")
+}
+
+#[tokio::test]
+async fn join_waits_while_a_server_has_reloaded_an_edited_policy() {
+    let first = start_with_policy("authorization", &policy("first")).await;
+    edit_policy(&first, &policy("second"), RELOADED).await;
+    // The server keeps the second policy without its file.
+    fs::remove_file(first.folder().with_file_name("policy.yaml")).unwrap();
+    let mut second = TestServer::new("s2");
+    second.spawn(&format!("{} {} --wait=5m", first.invite().await, second.flags()));
+    let reason = "authorization-config has been edited on s1";
+    wait_until("the reason", async || second.read("stderr").contains(reason)).await;
+    assert_eq!(first.count_members().await, (1, 0));
+    first.write("policy.yaml", &policy("first"));
+    second.wait_until_ready().await;
+}
+
+#[tokio::test]
+async fn backup_has_the_reloaded_policy_and_not_a_rejected_edit() {
+    let mut server = start_with_policy("authorization", &policy("first")).await;
+    edit_policy(&server, &policy("second"), RELOADED).await;
+    edit_policy(&server, "authorizers: [", REJECTED).await;
+    let saved = server.write("saved", "");
+    server.ok(&format!("backup {saved}")).await;
+    server.kill().await;
+    assert_eq!(restore_file(&saved).await, policy("second").as_bytes());
+}
+
+#[tokio::test]
+async fn backup_lacks_an_authentication_configuration_that_waits_for_its_issuer() {
+    let with = |issuers: &str| {
+        format!(
+            "{{apiVersion: apiserver.config.k8s.io/v1, kind: AuthenticationConfiguration, \
+             jwt: [{issuers}]}}"
+        )
+    };
+    let mut server = start_with_policy("authentication", &with("")).await;
+    let unreachable = format!(
+        "{{issuer: {{url: 'https://127.0.0.1:{}', audiences: [a]}}, \
+         claimMappings: {{username: {{claim: sub, prefix: ''}}}}}}",
+        free_ports()
+    );
+    edit_policy(&server, &with(&unreachable), "waiting for an issuer").await;
+    let saved = server.write("saved", "");
+    server.ok(&format!("backup {saved}")).await;
+    server.kill().await;
+    assert_eq!(restore_file(&saved).await, with("").as_bytes());
+}
+
+#[tokio::test]
+async fn archive_has_the_last_valid_revocation_list_after_its_file_is_deleted() {
+    let shell = Shell::new();
+    let (key, folder) = (shell.ok("backup keygen key").await, shell.0.path().display());
+    let (mut server, ca) = (TestServer::new("s1"), Ca::new(shell.0.path(), "ca"));
+    let flags = format!(
+        "--store-arg=peer-crl-file={} --backup-url={folder}/archive --backup-public-key={key}",
+        ca.revoke(&[]).display()
+    );
+    server.start(&format!("init --store-only {flags} {}", server.flags())).await;
+    shell.until("backup list archive", "TIMELINE").await;
+    let path = ca.revoke(&[66]);
+    let list = fs::read(&path).unwrap();
+    // The server reads the list in the handshake of this command.
+    server.ok("settings").await;
+    fs::remove_file(path).unwrap();
+    server.ctl("put a 1").await;
+    server.stop().await;
+    assert_eq!(restore_file(&format!("{folder}/archive --key-file={folder}/key")).await, list);
+}
