@@ -57,7 +57,7 @@ fn copy_labels(node: &Object, object: &mut Value) {
             && let Some(metadata) = ensure_object(object, "metadata")
             && let Some(labels) = ensure_object(metadata, "labels")
         {
-            set(labels, label, value.as_str());
+            set(labels, label, value);
         }
     }
 }

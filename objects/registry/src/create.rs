@@ -3,6 +3,7 @@
 
 use api_base::status::{Reason, Status};
 use api_storage::storage::{Revision, WriteOutcome};
+use bytes::Bytes;
 use schema::Value;
 
 use super::admission::AdmissionAttributes;
@@ -60,6 +61,7 @@ impl Registry {
         &self,
         request: &AdmissionAttributes<'_>,
         new: &Value,
+        json: &Bytes,
         has_version: bool,
     ) -> Result<Revision, Status> {
         let (resource, namespace) = (&*request.target.resource, request.target.namespace.as_str());
@@ -75,7 +77,7 @@ impl Registry {
         if has_version {
             return Err(Status::unknown(VERSION_ON_CREATE));
         }
-        match self.create_under_parents(request, &key, new).await? {
+        match self.create_under_parents(request, &key, new, json).await? {
             WriteOutcome::Done { revision } => Ok(revision),
             WriteOutcome::Changed { current, .. } => {
                 let existing =
@@ -89,15 +91,15 @@ impl Registry {
 
 /// The remaining attempts to find a free name for an object with a `generateName`.
 pub(super) struct NameRetries {
-    /// The object before it got its name. `None` if the server does not choose the name.
-    unnamed: Option<Value>,
+    /// The object's JSON before it got its name. `None` if the server does not choose the name.
+    unnamed: Option<Bytes>,
     attempts: usize,
 }
 
 impl NameRetries {
     pub(super) fn new(is_create: bool, object: &Value) -> Self {
         let is_generated = is_create && object::text(object, "name").is_empty();
-        Self { unnamed: is_generated.then(|| object.clone()), attempts: 0 }
+        Self { unnamed: is_generated.then(|| object::to_json(object)), attempts: 0 }
     }
 
     /// Returns the unnamed object for another attempt if `failed` has a generated name that is in
@@ -112,7 +114,7 @@ impl NameRetries {
         let Some(unnamed) = self.unnamed.as_ref().filter(|_| is_taken) else { return Err(error) };
         self.attempts += 1;
         if self.attempts < NAMES_MAX {
-            return Ok(unnamed.clone());
+            return serde_json::from_slice(unnamed).map_err(Status::internal);
         }
         let name = object::text(failed, "name");
         Err(Status::generate_name_conflict(resource.group(), resource.plural(), name))

@@ -118,6 +118,13 @@ pub(crate) fn convert_whole_floats(value: &mut Value) {
     }
 }
 
+/// Serializes an object.
+pub(crate) fn to_json(object: &Value) -> Bytes {
+    let mut out = Vec::with_capacity(1024);
+    put(&mut out, object);
+    out.into()
+}
+
 /// Returns the bytes to store for an object's JSON.
 pub(crate) fn escape_for_storage(rule: &super::rules::ResourceRule, json: Bytes) -> Bytes {
     if !rule.needs_go_escapes {

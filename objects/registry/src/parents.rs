@@ -35,11 +35,11 @@ impl Registry {
         request: &AdmissionAttributes<'_>,
         key: &str,
         new: &Value,
+        json: &Bytes,
     ) -> Result<WriteOutcome, Status> {
         let resource = &*request.target.resource;
-        let bytes = Bytes::from(serde_json::to_vec(new).map_err(Status::internal)?);
-        self.expect_write(resource, new, &bytes);
-        let bytes = object::escape_for_storage(resource.rule, bytes);
+        self.expect_write(resource, new, json);
+        let bytes = object::escape_for_storage(resource.rule, json.clone());
         let storage = self.storage_of(resource);
         let deadline = Instant::now() + ATTEMPTS_TIMEOUT;
         for attempt in 0..ATTEMPTS_MAX {

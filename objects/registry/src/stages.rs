@@ -11,6 +11,7 @@
 //! Must not know: how the store is reached.
 
 use api_base::status::{Reason, Status};
+use bytes::Bytes;
 use schema::Value;
 
 use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
@@ -74,11 +75,11 @@ impl Registry {
             let stored = stored.await;
             self.finish_write(spec, &admission, &new, old, is_stored).await;
             match stored {
-                Ok(Attempt::Done(revision)) => {
+                Ok((Attempt::Done(revision), json)) => {
                     let created = old.is_none();
-                    return Ok(Some(WrittenObject { object: new, revision, created }));
+                    return Ok(Some(WrittenObject { object: new, json, revision, created }));
                 }
-                Ok(Attempt::Retry) => return Ok(None),
+                Ok((Attempt::Retry, _)) => return Ok(None),
                 Err(error) => new = names.retry(resource, &new, error)?,
             }
         }
@@ -151,7 +152,7 @@ impl Registry {
     }
 
     /// Stores the object, or deletes it if the update removes its last finalizer. Sets `is_stored`
-    /// to whether the write took effect, or to `None` if that is unknown.
+    /// to whether the write took effect, or to `None` if that is unknown. Also returns the JSON.
     async fn store(
         &self,
         spec: &WriteSpec<'_>,
@@ -159,7 +160,7 @@ impl Registry {
         slot: &mut WriteSlot<'_, '_>,
         new: &mut Value,
         is_stored: &mut Option<bool>,
-    ) -> Result<Attempt, Status> {
+    ) -> Result<(Attempt, Bytes), Status> {
         object::to_stored(new);
         if spec.target.resource.custom.is_some() {
             object::convert_whole_floats(new);
@@ -171,18 +172,19 @@ impl Registry {
             }
         }
         loop {
+            let json = object::to_json(new);
             let stored = match slot {
                 WriteSlot::NewKey { has_version } => {
-                    self.store_new(request, new, *has_version).await.map(Attempt::Done)
+                    self.store_new(request, new, &json, *has_version).await.map(Attempt::Done)
                 }
                 WriteSlot::Read(write) if write.current.is_none() && !spec.dry_run => {
                     let key = spec.target.resource.key(&spec.target.namespace, &spec.target.name);
-                    let created = self.create_under_parents(request, &key, new).await;
+                    let created = self.create_under_parents(request, &key, new, &json).await;
                     created.and_then(|outcome| write.handle_outcome(Ok(outcome)))
                 }
                 WriteSlot::Read(write) => {
                     request.check_charge_deadline()?;
-                    update::store_update(spec, write, new).await
+                    update::store_update(spec, write, new, json.clone()).await
                 }
             };
             // An object that is too large is stored without `managedFields`. Server-side apply
@@ -198,7 +200,7 @@ impl Registry {
                 Err(error) if error.reason == Reason::OutcomeUnknown => None,
                 Ok(Attempt::Retry) | Err(_) => Some(false),
             };
-            return stored;
+            return Ok((stored?, json));
         }
     }
 

@@ -208,7 +208,16 @@ impl PendingWrite<'_> {
     /// Replaces the current object, which must exist except in a dry run. After a successful write,
     /// `current` still holds the previous state.
     pub async fn write(&mut self, object: &Value, dry_run: bool) -> Result<Attempt, Status> {
-        let bytes = Bytes::from(serde_json::to_vec(object).map_err(Status::internal)?);
+        self.write_json(object, object::to_json(object), dry_run).await
+    }
+
+    /// Does the same as [`Self::write`] for an object that is already serialized.
+    pub(super) async fn write_json(
+        &mut self,
+        object: &Value,
+        bytes: Bytes,
+        dry_run: bool,
+    ) -> Result<Attempt, Status> {
         if let Some(revision) = self.revision_if_same(object, &bytes).await? {
             // A cached state that equals the new object may be stale and hide a newer state.
             if self.was_stale().await? {

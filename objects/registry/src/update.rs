@@ -6,6 +6,9 @@
 
 use api_base::access::action::{ActedOn, Action};
 use api_base::status::{FieldErrors, FieldPath, Reason, Status};
+use api_storage::cache::lay_out_stored;
+use api_storage::storage::Revision;
+use bytes::Bytes;
 use schema::Value;
 
 use super::empty_parts::SentEmptyParts;
@@ -46,7 +49,7 @@ impl Registry {
         };
         // Retries start from the serialized JSON, which is much smaller than a second copy of the
         // parsed value.
-        let text = serde_json::to_vec(&sent).map_err(Status::internal)?;
+        let text = object::to_json(&sent);
         let mut unused = Some(sent);
         let written = self
             .guaranteed_update(context, &spec, |current| {
@@ -64,8 +67,17 @@ impl Registry {
         resource: &ServedResource,
         written: WrittenObject,
     ) -> Result<VerbResponse, Status> {
-        let bytes = self.response_bytes(resource, written.object, written.revision)?;
-        Ok(VerbResponse::object(bytes).with_code(if written.created { 201 } else { 200 }))
+        let WrittenObject { object, json, revision, created } = written;
+        let is_served_as_stored = resource.conversion.is_none()
+            && resource.custom.is_none()
+            && revision != Revision::NONE;
+        let lay_out =
+            || lay_out_stored(&json, resource.kind(), &resource.facts.api_version(), revision);
+        let bytes = match is_served_as_stored.then(lay_out).flatten() {
+            Some(bytes) => bytes,
+            None => self.response_bytes(resource, object, revision)?,
+        };
+        Ok(VerbResponse::object(bytes).with_code(if created { 201 } else { 200 }))
     }
 
     /// Computes the new object from the current object and runs the stages of a write. Retries
@@ -132,12 +144,13 @@ pub(super) async fn store_update(
     spec: &WriteSpec<'_>,
     write: &mut PendingWrite<'_>,
     new: &Value,
+    json: Bytes,
 ) -> Result<Attempt, Status> {
     let resource = &*spec.target.resource;
     let deleted =
         write.current.as_ref().filter(|old| completes_deletion(resource, new, &old.value));
     let Some(last_revision) = deleted.map(|old| old.revision) else {
-        return write.write(new, spec.dry_run).await;
+        return write.write_json(new, json, spec.dry_run).await;
     };
     Ok(match write.delete(spec.dry_run).await? {
         Attempt::Done(_) => Attempt::Done(last_revision),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api_base::status::Status;
 use api_storage::storage::Revision;
+use bytes::Bytes;
 use schema::Value;
 
 use super::empty_parts::SentEmptyParts;
@@ -90,6 +91,8 @@ impl WriteSlot<'_, '_> {
 #[derive(Debug)]
 pub struct WrittenObject {
     pub(super) object: Value,
+    /// The object as it was passed to the storage. A custom object can differ once it is read back.
+    pub(super) json: Bytes,
     /// The revision of the object in the store.
     pub revision: Revision,
     pub(super) created: bool,

@@ -286,7 +286,7 @@ async fn renew(leases: &Api<Lease>, name: &str, node: &Node, now: Timestamp) -> 
         ..LeaseSpec::default()
     };
     let patch = Patch::Merge(json!({ "spec": spec }));
-    let renewed = leases.patch(name, &PatchParams::default(), &patch).await;
+    let renewed = leases.call(|to| to.patch(name, &PatchParams::default(), &patch)).await;
     if error::ignore_not_found(renewed)?.is_some() {
         return Ok(());
     }

@@ -270,9 +270,7 @@ impl PodSecurityConfiguration {
             || Status::internal(format!("failed to lookup namespace {}", quoted(namespace)));
         let defaults = &self.defaults;
         let (policy, bad) = match cluster.peek(NAMESPACES, "", namespace) {
-            Some(found) => {
-                Policy::of(|name| found.labels().get(name).map(String::as_str), defaults)
-            }
+            Some(found) => Policy::of(|name| found.labels().get(name), defaults),
             None => {
                 let found = cluster.get(NAMESPACES, "", namespace).await?.ok_or_else(missing)?;
                 let labels = &found["metadata"]["labels"];

@@ -17,6 +17,8 @@ pub(super) const RECENT_BYTES_MAX: usize = 256 << 20;
 pub(super) const OLDER_MAX: usize = 4096;
 pub(super) const OLDER_BYTES_MAX: usize = 2 << 20;
 pub(super) const RECENT_MIN: usize = 256;
+/// The number of later changes after which the serialized lines of a change are freed.
+pub(super) const LINES_MAX: usize = 1024;
 /// The maximum number of changes that a watcher takes from the ring at once. A watcher buffers no
 /// more than this.
 pub(super) const TAKE_MAX: usize = 64;

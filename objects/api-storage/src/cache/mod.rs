@@ -22,6 +22,8 @@ mod contents;
 mod error;
 mod fill;
 mod follow;
+mod labels;
+mod layout;
 mod limits;
 mod list;
 mod list_json;
@@ -52,6 +54,8 @@ use std::sync::Arc;
 pub use contents::ContentsVersion;
 pub use error::CacheError;
 pub use follow::{FollowEvent, map_in_parallel};
+pub use labels::ObjectLabels;
+pub use layout::lay_out_stored;
 pub use list_json::ListJson;
 pub use mirror::{ByName, Mirror};
 pub use object::EncodedPart;
@@ -62,7 +66,7 @@ pub use object::{
 pub use query::parse_uint_error;
 pub use query::{ListPage, ListQuery, Match, Selection, WatchQuery};
 pub use restores::Restores;
-pub use scan::find_member;
+pub use scan::{JsonMember, find_member, members};
 pub use watcher::{WatchEvent, WatchedObject, Watcher};
 
 use self::query::parse_resource_version;

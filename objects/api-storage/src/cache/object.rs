@@ -16,11 +16,12 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use serde::Deserialize;
 use serde_json::json;
 
 use super::body::ObjectBody;
-use super::scan::{JsonMember, members};
+use super::labels::ObjectLabels;
+use super::layout::build_body;
+use super::scan::members;
 use crate::storage::{Revision, StoredValue};
 
 /// A function that extracts the selectable fields of an object, other than `metadata.name` and
@@ -52,8 +53,8 @@ pub enum InvalidObject {
     NoMetadata,
     #[error("metadata is not an object")]
     MetadataNotAnObject,
-    #[error("metadata: {0}")]
-    Metadata(serde_json::Error),
+    #[error("metadata.{0}: {1}")]
+    Metadata(&'static str, serde_json::Error),
     /// This server cannot convert the version in which the object is stored.
     #[error(transparent)]
     Version(Box<dyn std::error::Error + Send + Sync>),
@@ -148,7 +149,7 @@ pub struct Object {
     /// The byte range of the revision's digits within the body.
     revision_range: Range<usize>,
     uid: Box<str>,
-    labels: BTreeMap<String, String>,
+    labels: ObjectLabels,
     fields: SelectableFields,
     is_outdated: bool,
     /// The reason why the object has only a name.
@@ -167,14 +168,6 @@ pub enum EncodedPart {
 }
 
 type EncodedSlot = OnceLock<Bytes>;
-
-#[derive(Deserialize, Default)]
-struct Metadata {
-    #[serde(default)]
-    uid: String,
-    #[serde(default)]
-    labels: Option<BTreeMap<String, String>>,
-}
 
 impl Object {
     /// Decodes a stored value.
@@ -239,13 +232,20 @@ impl Object {
         let top = members(json, 0).ok_or(InvalidObject::NotAnObject)?;
         let find = |name: &[u8]| top.iter().find(|member| member.name == name);
         let metadata = find(b"metadata").ok_or(InvalidObject::NoMetadata)?;
-        let index: Metadata = serde_json::from_slice(&json[metadata.value.clone()])
-            .map_err(InvalidObject::Metadata)?;
+        let metadata =
+            members(json, metadata.value.start).ok_or(InvalidObject::MetadataNotAnObject)?;
+        let in_metadata = |name: &[u8], default: &'static [u8]| {
+            let member = metadata.iter().find(|member| member.name == name);
+            member.map_or(default, |member| &json[member.value.clone()])
+        };
+        let uid = serde_json::from_slice(in_metadata(b"uid", b"\"\""));
+        let labels: Result<Option<BTreeMap<_, _>>, _> =
+            serde_json::from_slice(in_metadata(b"labels", b"null"));
         let text = |name: &[u8]| -> Result<Box<str>, InvalidObject> {
             let member = find(name).map_or(&b"\"\""[..], |member| &json[member.value.clone()]);
             Ok(std::str::from_utf8(member)?.into())
         };
-        let (body, revision_range) = body(json, &top, metadata, revision)?;
+        let (body, revision_range) = build_body("", json, &top, &metadata, revision);
         Ok(Object {
             relative_key: relative_key.into(),
             name_offset: relative_key.find('/').map_or(0, |slash| slash + 1),
@@ -254,8 +254,12 @@ impl Object {
             revision,
             body: ObjectBody::new(&body),
             revision_range,
-            uid: index.uid.into(),
-            labels: index.labels.unwrap_or_default(),
+            uid: uid.map_err(|error| InvalidObject::Metadata("uid", error))?,
+            labels: ObjectLabels::new(
+                labels
+                    .map_err(|error| InvalidObject::Metadata("labels", error))?
+                    .unwrap_or_default(),
+            ),
             fields,
             is_outdated,
             placeholder: None,
@@ -342,7 +346,7 @@ impl Object {
 
     /// Returns `metadata.labels`.
     #[must_use]
-    pub fn labels(&self) -> &BTreeMap<String, String> {
+    pub fn labels(&self) -> &ObjectLabels {
         &self.labels
     }
 
@@ -411,33 +415,4 @@ impl fmt::Debug for Object {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Object({} at {})", self.relative_key, self.revision)
     }
-}
-
-/// Builds an object's body: all fields except `kind` and `apiVersion`, with the revision inserted
-/// into the metadata.
-fn body(
-    json: &[u8],
-    top: &[JsonMember<'_>],
-    metadata: &JsonMember<'_>,
-    revision: Revision,
-) -> Result<(Bytes, Range<usize>), InvalidObject> {
-    let inner = members(json, metadata.value.start).ok_or(InvalidObject::MetadataNotAnObject)?;
-    let digits = revision.to_string();
-    let mut out = BytesMut::with_capacity(json.len() + digits.len() + 24);
-    out.put_slice(b"\"metadata\":{\"resourceVersion\":\"");
-    let revision_range = out.len()..out.len() + digits.len();
-    out.put_slice(digits.as_bytes());
-    out.put_slice(b"\"");
-    for member in inner.iter().filter(|member| member.name != b"resourceVersion") {
-        out.put_slice(b",");
-        out.put_slice(&json[member.whole.clone()]);
-    }
-    out.put_slice(b"}");
-    let known: [&[u8]; 3] = [b"kind", b"apiVersion", b"metadata"];
-    for member in top.iter().filter(|member| !known.contains(&member.name)) {
-        out.put_slice(b",");
-        out.put_slice(&json[member.whole.clone()]);
-    }
-    out.put_slice(b"}");
-    Ok((out.freeze(), revision_range))
 }

@@ -10,10 +10,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use parking_lot::Mutex;
 
 use super::Object;
 use super::limits::{
-    OLDER_BYTES_MAX, OLDER_MAX, RECENT_AGE, RECENT_BYTES_MAX, RECENT_MAX, RECENT_MIN,
+    LINES_MAX, OLDER_BYTES_MAX, OLDER_MAX, RECENT_AGE, RECENT_BYTES_MAX, RECENT_MAX, RECENT_MIN,
 };
 use crate::storage::Revision;
 
@@ -56,8 +57,9 @@ pub(super) struct Event {
     /// The previous object with this change's revision. It is sent to watchers whose selector the
     /// object no longer matches.
     deselected: OnceLock<Arc<Object>>,
-    /// The serialized line for each event type, built on first use.
-    lines: [OnceLock<Bytes>; 3],
+    /// The serialized line for each event type, built on first use. The ring clears the lines that
+    /// its watchers have probably sent, because a line is three times as large as a cached pod.
+    lines: Mutex<[Option<Bytes>; 3]>,
 }
 
 impl Event {
@@ -99,8 +101,8 @@ impl Event {
     /// Returns the serialized event in the stored version. All watchers that see this event type
     /// share the line.
     pub(super) fn line(&self, kind: EventKind) -> Bytes {
-        let line = &self.lines[kind as usize];
-        line.get_or_init(|| {
+        let line = &mut self.lines.lock()[kind as usize];
+        line.get_or_insert_with(|| {
             let object = self.object_for(kind);
             kind.line(|out| object.put_stored_json(out), object.body().len() + 64)
         })
@@ -108,7 +110,7 @@ impl Event {
     }
 
     fn bytes(&self) -> usize {
-        // Count the body twice, because the serialized line that most watchers get is about the
+        // Count the body twice, because a late watcher can build the line again, which is about the
         // same size.
         2 * self.object.body().len()
     }
@@ -154,6 +156,11 @@ impl Recent {
         );
         self.bytes += event.bytes();
         self.events.push_back((now, event));
+        // A watcher that is building a line must not delay the cache.
+        let older = self.events.len().checked_sub(LINES_MAX + 1).map(|index| &self.events[index]);
+        if let Some(mut lines) = older.and_then(|(_, event)| event.lines.try_lock()) {
+            *lines = Default::default();
+        }
         self.evict(now);
     }
 
@@ -257,5 +264,19 @@ mod tests {
         let left: serde_json::Value = serde_json::from_slice(&left).expect("JSON");
         assert_eq!(left["type"], "DELETED");
         assert_eq!(left["object"]["metadata"]["resourceVersion"], "7");
+    }
+
+    #[test]
+    fn ring_frees_the_lines_of_older_changes_and_a_late_watcher_gets_the_same_bytes() {
+        let mut recent = Recent::new(Revision(0), 0);
+        push(&mut recent, 1, Instant::now());
+        let event = recent.take(0, 1).expect("kept").remove(0);
+        let line = event.line(EventKind::Added);
+        for revision in 2..2 + LINES_MAX as u64 {
+            assert!(!line.is_unique());
+            push(&mut recent, revision, Instant::now());
+        }
+        assert!(line.is_unique());
+        assert_eq!(event.line(EventKind::Added), line);
     }
 }

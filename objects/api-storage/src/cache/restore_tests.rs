@@ -32,7 +32,7 @@ fn snapshot_of(storage: &Breakable) -> MemoryStorage {
 }
 
 fn app_of(cache: &Cache, name: &str) -> Option<String> {
-    cache.peek(Some("a"), name).map(|object| object.labels()["app"].clone())
+    cache.peek(Some("a"), name).map(|object| object.labels().get("app").expect("set").to_owned())
 }
 
 #[tokio::test]

@@ -9,54 +9,55 @@ use std::ops::Range;
 
 /// The position of one member of a JSON object.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct JsonMember<'a> {
+pub struct JsonMember<'a> {
     /// The member's name, as written between the quotes.
-    pub(super) name: &'a [u8],
+    pub name: &'a [u8],
     /// The byte range from the opening quote of the name to the end of the value.
-    pub(super) whole: Range<usize>,
+    pub whole: Range<usize>,
     /// The byte range of the value.
-    pub(super) value: Range<usize>,
+    pub value: Range<usize>,
 }
 
 /// Returns the members of the JSON object that starts at `at`, or `None` if the object is
 /// incomplete.
-pub(super) fn members(json: &[u8], at: usize) -> Option<Vec<JsonMember<'_>>> {
-    members_up_to(json, at, None)
-}
-
-/// Returns the position of the value at a path of member names. It reads no further than needed.
-pub fn find_member(json: &[u8], path: &[&str]) -> Option<Range<usize>> {
-    path.iter().try_fold(0..json.len(), |object, name| {
-        let last = members_up_to(json, object.start, Some(name.as_bytes()))?.pop()?;
-        (last.name == name.as_bytes()).then_some(last.value)
-    })
-}
-
-fn members_up_to<'a>(
-    json: &'a [u8],
-    at: usize,
-    last: Option<&[u8]>,
-) -> Option<Vec<JsonMember<'a>>> {
+pub fn members(json: &[u8], at: usize) -> Option<Vec<JsonMember<'_>>> {
     let mut found = Vec::new();
     let mut at = skip_space(json, expect(json, skip_space(json, at), b'{')?);
     if json.get(at) == Some(&b'}') {
         return Some(found);
     }
     loop {
-        let start = at;
-        let name_end = skip_string(json, at)?;
-        let name = &json[start + 1..name_end - 1];
-        let value_start = skip_space(json, expect(json, skip_space(json, name_end), b':')?);
+        let (name, value_start) = read_name(json, at)?;
         let value_end = skip_value(json, value_start)?;
-        found.push(JsonMember { name, whole: start..value_end, value: value_start..value_end });
+        found.push(JsonMember { name, whole: at..value_end, value: value_start..value_end });
         at = skip_space(json, value_end);
         match json.get(at)? {
-            _ if last == Some(name) => return Some(found),
             b',' => at = skip_space(json, at + 1),
             b'}' => return Some(found),
             _ => return None,
         }
     }
+}
+
+/// Returns the position of the value at a path of member names. It reads no further than needed.
+pub fn find_member(json: &[u8], path: &[&str]) -> Option<Range<usize>> {
+    let start = path.iter().try_fold(0, |object, wanted| {
+        let mut at = expect(json, skip_space(json, object), b'{')?;
+        loop {
+            let (name, value) = read_name(json, skip_space(json, at))?;
+            if name == wanted.as_bytes() {
+                return Some(value);
+            }
+            at = expect(json, skip_space(json, skip_value(json, value)?), b',')?;
+        }
+    })?;
+    Some(start..skip_value(json, start)?)
+}
+
+/// Returns the name of the member that starts at `at`, and the offset of its value.
+fn read_name(json: &[u8], at: usize) -> Option<(&[u8], usize)> {
+    let end = skip_string(json, at)?;
+    Some((&json[at + 1..end - 1], skip_space(json, expect(json, skip_space(json, end), b':')?)))
 }
 
 fn expect(json: &[u8], at: usize, byte: u8) -> Option<usize> {
@@ -72,11 +73,11 @@ fn skip_space(json: &[u8], at: usize) -> usize {
 fn skip_string(json: &[u8], at: usize) -> Option<usize> {
     let mut at = expect(json, at, b'"')?;
     loop {
-        match json.get(at)? {
-            b'"' => return Some(at + 1),
-            b'\\' => at += 2,
-            _ => at += 1,
+        at += memchr::memchr2(b'"', b'\\', json.get(at..)?)?;
+        if json[at] == b'"' {
+            return Some(at + 1);
         }
+        at += 2;
     }
 }
 
@@ -142,5 +143,13 @@ mod tests {
         {
             assert_eq!(names(json), None, "{json}");
         }
+    }
+
+    #[test]
+    fn a_path_leads_only_through_the_members_that_it_names() {
+        let json = r#"{"x":{"a":{"b":1}}, "s":"\\", "a" : {"c":"\"b\":", "b" :[2]}, "d":3}"#;
+        let find = |path| find_member(json.as_bytes(), path).map(|range| &json[range]);
+        assert_eq!((find(&["a", "b"]), find(&["d"])), (Some("[2]"), Some("3")));
+        assert_eq!((find(&["a", "d"]), find(&["b"]), find(&["d", "b"])), (None, None, None));
     }
 }

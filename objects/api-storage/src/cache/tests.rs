@@ -412,7 +412,7 @@ async fn object_leaving_a_selector_is_sent_in_its_last_matching_state() {
     storage.put("a/x", "db", "n").await;
     match watcher.next().await {
         Some(super::WatchEvent::Deleted(last_state)) => {
-            assert_eq!(last_state.object().labels().get("app").map(String::as_str), Some("web"));
+            assert_eq!(last_state.object().labels().get("app"), Some("web"));
         }
         other => panic!("{other:?}"),
     }

@@ -22,6 +22,23 @@ async fn create_sets_system_metadata_and_get_returns_the_same_object() {
 }
 
 #[tokio::test]
+async fn create_whose_generated_name_is_taken_returns_the_object_that_it_has_stored() {
+    let (storage, api, _) = Api::pair().await;
+    let mut names = Vec::new();
+    for text in ["first", "\"metadata\":{\\ <é>"] {
+        // Both servers draw the same names.
+        let server = Api::with_storage(storage.clone(), 7);
+        let object = json!({"metadata": {"generateName": "a-"}, "data": {"metadata": text}});
+        let created = server.create("configmaps", object).await.expect("it is created");
+        assert_eq!(created["data"]["metadata"], text);
+        let name = created["metadata"]["name"].as_str().expect("a name").to_owned();
+        assert_eq!(api.get(&format!("configmaps {name}")).await.expect("it exists"), created);
+        names.push(name);
+    }
+    assert_ne!(names[0], names[1]);
+}
+
+#[tokio::test]
 async fn invalid_creates_are_rejected_with_kube_apiserver_messages() {
     let api = Api::new().await;
     api.create("configmaps", named("a")).await.expect("it is created");

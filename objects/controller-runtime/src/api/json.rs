@@ -73,7 +73,7 @@ pub(crate) fn parse_identity(text: &str) -> Option<ObjectMeta> {
 
 /// Serializes an object for a request.
 pub fn body(object: &impl Serialize) -> Vec<u8> {
-    json!(object).to_string().into_bytes()
+    serde_json::to_vec(&json!(object)).expect("a value tree always serializes")
 }
 
 /// Restores the original API values of timestamps in a request body that were adjusted during

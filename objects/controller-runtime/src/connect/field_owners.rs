@@ -29,7 +29,8 @@ impl FieldOwnersFilter {
     pub(super) fn filter_chunk(&mut self, chunk: &[u8]) -> Vec<u8> {
         let mut kept = Vec::with_capacity(chunk.len());
         let mut from = 0;
-        for (at, &byte) in chunk.iter().enumerate() {
+        let mut at = 0;
+        while let Some(&byte) = chunk.get(at) {
             match byte {
                 _ if self.is_escaped => self.is_escaped = false,
                 b'"' if self.in_string => self.in_string = false,
@@ -37,6 +38,9 @@ impl FieldOwnersFilter {
                     self.is_escaped = byte == b'\\';
                     if self.depth == self.matched + 1 && self.key.len() < KEY_BYTES_MAX {
                         self.key.push(byte);
+                    } else if !self.is_escaped {
+                        let rest = &chunk[at + 1..];
+                        at += memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
                     }
                 }
                 b'"' => {
@@ -64,6 +68,7 @@ impl FieldOwnersFilter {
                 }
                 _ => {}
             }
+            at += 1;
         }
         if self.matched < PATH.len() {
             kept.extend_from_slice(&chunk[from..]);

@@ -404,10 +404,12 @@ pub async fn watch(
     let body = Box::pin(endpoint.client.request_stream(request).await?);
     let lines = futures::stream::try_unfold(body, |mut body| async {
         let mut line = Vec::new();
-        body.read_until(b'\n', &mut line).await?;
+        let length = body.read_until(b'\n', &mut line).await?;
+        line.truncate(line.trim_ascii_end().len());
         // Compat: kube-apiserver does not check that the raw JSON within objects is UTF-8.
-        let text = String::from_utf8_lossy(&line).trim_end().to_owned();
-        Ok((!line.is_empty()).then_some((text, body)))
+        let text = String::from_utf8(line)
+            .unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned());
+        Ok((length > 0).then_some((text, body)))
     });
     Ok(lines.boxed())
 }

@@ -18,14 +18,14 @@ pub const FIELDS_OUTSIDE_SPEC: [(&str, &[&str]); 2] = [
 pub struct RelatedObject {
     resource: &'static str,
     /// The object's namespace; empty for cluster-scoped objects.
-    namespace: String,
-    name: String,
+    namespace: Box<str>,
+    name: Box<str>,
 }
 
 impl RelatedObject {
     /// Identifies an object by the plural name of its resource, its namespace and its name.
     pub fn new(resource: &'static str, namespace: &str, name: &str) -> Self {
-        RelatedObject { resource, namespace: namespace.to_owned(), name: name.to_owned() }
+        RelatedObject { resource, namespace: namespace.into(), name: name.into() }
     }
 
     /// Returns the plural name of the object's resource.

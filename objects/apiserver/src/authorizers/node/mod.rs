@@ -19,7 +19,7 @@ use api_base::access::authz::{Authorizer, KnownRules, Verdict};
 use api_base::access::rule::PolicyRule;
 use api_base::access::user::{User, node_of};
 use api_base::status::Status;
-use api_storage::cache::{FollowEvent, Object, find_member, map_in_parallel};
+use api_storage::cache::{FollowEvent, Object, map_in_parallel, members};
 use async_trait::async_trait;
 use parking_lot::RwLock;
 use registry::Registry;
@@ -349,17 +349,15 @@ fn copy_referring_parts(object: &Object) -> Option<Vec<u8>> {
         return None;
     }
     let json = object.json();
-    let mut parts = b"{\"spec\":".to_vec();
-    parts.extend_from_slice(&json[find_member(&json, &["spec"])?]);
+    let top = members(&json, 0)?;
+    let find = |name: &str| top.iter().find(|it| it.name == name.as_bytes());
+    let mut parts = [b"{", &json[find("spec")?.whole.clone()]].concat();
     for (section, names) in references::FIELDS_OUTSIDE_SPEC {
-        let members = &json[find_member(&json, &[section]).unwrap_or_default()];
-        parts.extend(format!(",\"{section}\":").bytes());
-        for (index, name) in names.iter().enumerate() {
-            parts.push(if index == 0 { b'{' } else { b',' });
-            parts.extend(format!("\"{name}\":").bytes());
-            let value = find_member(members, &[name]).map(|range| &members[range]);
-            parts.extend_from_slice(value.unwrap_or(b"null"));
-        }
+        let inner = find(section).and_then(|it| members(&json, it.value.start)).unwrap_or_default();
+        let kept =
+            inner.into_iter().filter(|it| names.iter().any(|name| name.as_bytes() == it.name));
+        parts.extend(format!(",\"{section}\":{{").bytes());
+        parts.extend(Vec::from_iter(kept.map(|it| &json[it.whole])).join(&b','));
         parts.push(b'}');
     }
     parts.push(b'}');
@@ -390,7 +388,8 @@ fn edges_of(
     if resource == "pods" {
         needed.extend(references::of_pod(&value));
     }
-    needed.into_iter().map(|object| (object, RelationEnd::Node(node.to_owned()))).collect()
+    let node = RelationEnd::Node(node.into());
+    needed.into_iter().map(|object| (object, node.clone())).collect()
 }
 
 #[async_trait]

@@ -6,6 +6,7 @@
 //! Must not know: where the objects come from.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use resources::core::references::RelatedObject;
 
@@ -13,14 +14,14 @@ use resources::core::references::RelatedObject;
 /// edge.
 #[derive(Debug, Default)]
 struct OutgoingEdges {
-    nodes: HashMap<String, usize>,
+    nodes: HashMap<Arc<str>, usize>,
     objects: HashMap<RelatedObject, usize>,
 }
 
 /// The target of an edge in the graph: a node or another object.
 #[derive(Debug, Clone)]
 pub(super) enum RelationEnd {
-    Node(String),
+    Node(Arc<str>),
     Object(RelatedObject),
 }
 

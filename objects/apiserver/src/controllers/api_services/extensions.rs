@@ -70,7 +70,7 @@ pub(crate) async fn run_controller(
 }
 
 fn service_of_slice(slice: &Object) -> &str {
-    slice.labels().get(SERVICE_LABEL).map_or("", String::as_str)
+    slice.labels().get(SERVICE_LABEL).unwrap_or_default()
 }
 
 impl CheckTasks {
