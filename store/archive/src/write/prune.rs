@@ -51,7 +51,11 @@ impl Pruner {
         let mut line = Vec::from_iter(
             all.iter().filter(|it| it.head.owner == own.head.owner || it.start().is_none()),
         );
-        line.retain(|it| own.find_predecessor(it).is_some());
+        // A record does not say which branch of a timeline this store has written.
+        let is_branch = |it: &Timeline| it.name != it.last_folder().name.timeline();
+        line.retain(|it| {
+            own.find_predecessor(it).is_some_and(|seen| !(seen.is_same_store && is_branch(it)))
+        });
         line.push(own);
         self.bytes = all.iter().map(Timeline::bytes).sum();
         let has_lost = self.forget_deleted(all);

@@ -39,13 +39,21 @@ impl Resumption<'_> {
         };
         // Order: a folder of this store that was read before is not ahead of the buffer after this.
         let catch_up = || if self.is_finishing { Ok(()) } else { source.catch_up() };
+        // A store that is behind a later gap of its timeline was set back.
+        let is_set_back = |name: &FolderName, later: &TimelineHead| {
+            let mut own = later.predecessors.iter().filter(|it| it.is_same_store);
+            !self.is_finishing
+                && own.any(|it| it.timeline == name.timeline() && it.index_max > buffer.end().index)
+        };
+        let mut later = Vec::new();
         for name in names.iter().rev().take(TRIED_FOLDERS_MAX).filter(|it| !it.is_format_1()) {
             let folder = Folder::read(storage, name)?;
             let is_usable =
                 |it: &&TimelineHead| it.cluster_id == cluster_id && it.snapshot.is_some();
             let Some(head) = folder.head.as_ref().filter(is_usable) else { break };
             catch_up()?;
-            if buffer.release(folder.end) {
+            later.push(head.clone());
+            if !later.iter().any(|it| is_set_back(name, it)) && buffer.release(folder.end) {
                 self.check_encryption(|| Ok(head.snapshot_keys != 0))?;
                 return open(name.timeline(), continue_folder(&folder, head.clone()));
             }
@@ -54,6 +62,7 @@ impl Resumption<'_> {
         catch_up()?;
         let mut own = Vec::from_iter(all.iter());
         own.retain(|it| [0, cluster_id].contains(&it.head.cluster_id));
+        own.retain(|own| !all.iter().any(|it| is_set_back(&own.last_folder().name, &it.head)));
         own.sort_by_key(|it| it.end.index);
         if let Some(own) = own.into_iter().rfind(|it| buffer.release(it.end)) {
             self.check_encryption(|| self.is_encrypted(Some(own), &all))?;

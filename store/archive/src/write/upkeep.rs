@@ -196,7 +196,13 @@ impl UpkeepStep<'_> {
         let (head, merged_index) = (Some(session.head.clone()), session.head.merged_index);
         let own = Folder::list(&archive.storage, &session.folder, head, merged_index)?;
         let all = list_timelines(&archive.storage, Some(&own))?;
-        let at = all.iter().position(|it| it.has_folder(&session.folder)).ok_or_else(|| {
+        // A copy of the store may have pruned the snapshot that this folder continues.
+        let find_leftover = || {
+            let has_own = |it: &Timeline| it.leftovers.iter().any(|it| it.name == session.folder);
+            all.iter().position(has_own).filter(|_| self.shared.source.confirm_current().is_ok())
+        };
+        let at = all.iter().position(|it| it.has_folder(&session.folder));
+        let at = at.or_else(find_leftover).ok_or_else(|| {
             ArchiveError::Unavailable("another writer is ahead of this member".to_owned())
         })?;
         Ok((session, all, at))
@@ -210,11 +216,14 @@ impl UpkeepStep<'_> {
             (shared.now(), shared.buffer.end().index, shared.state.lock().written);
         let (session, all, at) = self.list(&archive)?;
         let (own, uptime_ms) = (&all[at], session.uptime_ms(time));
-        if is_ahead(own, &session, index) {
+        if is_ahead(own, &session, index) || !own.has_folder(&session.folder) {
             // The store may leave that history with its next entry. It must neither rely on the
             // snapshots of that history nor prune it.
-            let newest = SnapshotFile::parse(&session.head.snapshot_path).map(|it| (it, 0));
-            shared.state.lock().unrestorable_since.take_if(|_| newest.is_some());
+            let mut listed = own.list_folders().flat_map(|it| &it.snapshots);
+            let newest = listed.find(|it| it.path == session.head.snapshot_path);
+            let newest = newest.filter(|it| it.check_size().is_ok()).map(|it| (it.clone(), 0));
+            let since = &mut shared.state.lock().unrestorable_since;
+            *since = newest.is_none().then(|| since.unwrap_or(time));
             self.upkeep.last_survey = Some(LastSurvey { time, index, written, newest });
             return Ok(());
         }

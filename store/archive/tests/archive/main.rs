@@ -6,5 +6,6 @@ mod damage;
 mod faults;
 mod format1;
 mod model;
+mod set_back;
 mod timelines;
 mod upkeep;

@@ -412,23 +412,3 @@ fn the_threads_of_a_writer_archive_to_a_folder_and_upload_the_rest_when_they_sto
     let archive = Archive::open(&url, PrivateKeys::default(), std::env::temp_dir()).unwrap();
     assert_eq!(restore(&archive, None, Target::Latest), "pending");
 }
-
-#[test]
-fn a_store_that_repeats_the_start_of_a_timeline_takes_its_own_snapshot() {
-    let world = World::default();
-    let [first, wiped] = [(); 2].map(|()| world.create_store());
-    let writer = world.start(&first, settings());
-    world.archive(&first, &writer, "same");
-    world.archive(&first, &writer, "old");
-    stop(writer);
-    wiped.put(b"same");
-    let writer = world.start(&wiped, settings());
-    let end = world.archive(&wiped, &writer, "new");
-    let all = world.timelines();
-    assert_eq!(all.len(), 2);
-    for timeline in all {
-        let value = if timeline.end == end { "new" } else { "old" };
-        assert_eq!(restore(&world.open(), Some(&timeline.name), Target::Latest), value);
-    }
-    assert_eq!((writer.status().error, writer.status().gap.as_secs()), (None, 0));
-}

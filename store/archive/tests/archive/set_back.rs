@@ -1,0 +1,106 @@
+//! Tests a store that has an earlier state of an archived history, because it was wiped and has
+//! repeated the first entries, or because its disk was set back to a copy.
+
+use std::sync::Arc;
+
+use engram_archive::*;
+
+use crate::model::*;
+
+/// Returns a store that ends with "old", its writer, and a copy that lacks the last two puts. A copy
+/// from a stop is at the end of a folder, so its writer continues the same timeline.
+fn create_copy(
+    world: &World,
+    is_from_stop: bool,
+) -> (Arc<OneKeyStore>, ArchiveWriter, Arc<OneKeyStore>) {
+    let [original, copy] = [(); 2].map(|()| world.create_store());
+    let start = || world.start(&original, ArchiveSettings { retention: HOUR, ..settings() });
+    let mut writer = start();
+    world.archive(&original, &writer, "same");
+    copy.put(b"same");
+    if is_from_stop {
+        stop(writer);
+        writer = start();
+    }
+    world.archive(&original, &writer, "older");
+    world.archive(&original, &writer, "old");
+    (original, writer, copy)
+}
+
+#[track_caller]
+fn assert_ends(world: &World, values: &[&str]) {
+    let read = |it: &Timeline| restore(&world.open(), Some(&it.name), Target::Latest);
+    let ends = Vec::from_iter(world.timelines().iter().map(read));
+    assert!(values.iter().all(|value| ends.iter().any(|it| it == value)), "{ends:?}");
+}
+
+#[test]
+fn the_first_write_of_a_copy_can_be_restored_at_once() {
+    for is_from_stop in [false, true] {
+        let world = World::default();
+        let (_, old_writer, copy) = create_copy(&world, is_from_stop);
+        stop(old_writer);
+        let writer = world.start(&copy, settings());
+        world.archive(&copy, &writer, "new");
+        assert_ends(&world, &["old", "new"]);
+        assert_eq!((writer.status().error, writer.status().gap.as_secs()), (None, 0));
+    }
+}
+
+#[test]
+fn a_copy_does_not_rely_on_a_snapshot_that_is_gone() {
+    let world = World::default();
+    let (_, old_writer, copy) = create_copy(&world, true);
+    stop(old_writer);
+    world.list_files("/snapshots/").iter().for_each(|it| world.bucket.replace(it, None));
+    world.archive(&copy, &world.start(&copy, settings()), "new");
+    assert_ends(&world, &["new"]);
+}
+
+#[test]
+fn a_copy_replaces_the_snapshot_that_the_original_has_pruned() {
+    for is_from_stop in [false, true] {
+        let world = World::default();
+        let (original, old_writer, copy) = create_copy(&world, is_from_stop);
+        let writer = world.start(&copy, settings());
+        for _ in 0..4 {
+            world.archive_every((&original, &old_writer), HOUR, 1);
+            world.step(&writer, SECOND);
+        }
+        stop(old_writer);
+        world.archive(&copy, &writer, "new");
+        // A running writer notices a lost file in its next survey.
+        world.step(&writer, 10 * MINUTE);
+        assert_ends(&world, &["filler", "new"]);
+    }
+}
+
+#[test]
+fn a_copy_does_not_prune_the_original_after_a_gap_of_its_own() {
+    for is_from_stop in [false, true] {
+        let world = World::default();
+        let (_, old_writer, copy) = create_copy(&world, is_from_stop);
+        stop(old_writer);
+        let writer = world.start(&copy, ArchiveSettings { bytes_max: Some(1), ..settings() });
+        world.archive(&copy, &writer, "new");
+        copy.lose_changes();
+        world.archive_every((&copy, &writer), MINUTE, 30);
+        assert_ends(&world, &["old", "filler"]);
+        assert_eq!(world.list_damage(), [""; 0]);
+    }
+}
+
+#[test]
+fn a_restore_needs_a_timeline_after_a_store_was_set_back_to_before_a_gap() {
+    let world = World::default();
+    let [original, copy] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&original, settings()));
+    original.lose_changes();
+    let old_writer = world.start(&original, settings());
+    world.archive(&original, &old_writer, "old");
+    stop(old_writer);
+    world.archive(&copy, &world.start(&copy, settings()), "new");
+    assert_ends(&world, &["old", "new"]);
+    let result = world.restore(Target::Latest);
+    assert!(result.contains("--timeline"), "{result}");
+}
