@@ -97,10 +97,9 @@ fn find_session(shared: &Shared) -> Option<Session> {
 /// which is at `index`. A wiped store repeats the first entries of its predecessor, and a disk that
 /// was set back has an earlier state.
 fn is_ahead(timeline: &Timeline, session: &Session, index: u64) -> bool {
-    let last = &timeline.last_folder().name;
     let is_passed = |it: &Folder| it.name == session.folder && it.end.index < timeline.end.index;
     timeline.list_folders().any(is_passed)
-        && (last.timeline() != session.folder.timeline() || timeline.end.index > index)
+        && (timeline.head.origin_ms != session.head.origin_ms || timeline.end.index > index)
 }
 
 fn interrupted() -> ArchiveError {

@@ -104,3 +104,20 @@ fn a_restore_needs_a_timeline_after_a_store_was_set_back_to_before_a_gap() {
     let result = world.restore(Target::Latest);
     assert!(result.contains("--timeline"), "{result}");
 }
+
+#[test]
+fn a_full_volume_is_pruned_although_a_former_leader_has_passed_the_writers_folder() {
+    let (world, short) = (World::default(), ArchiveSettings { retention: HOUR, ..settings() });
+    let [old, new] = [(); 2].map(|()| world.create_store());
+    let old_writer = world.start(&old, short.clone());
+    new.lose_changes();
+    let writer = world.start(&new, short);
+    for value in ["lost", "gap", "a"] {
+        old.put(value.as_bytes());
+    }
+    stop(old_writer);
+    new.put(b"a");
+    world.bucket.limit_size(Some(world.bucket.bytes()));
+    world.archive_every((&new, &writer), HOUR, 6);
+    assert_eq!(world.restore(Target::Latest), "filler", "{:?}", writer.status().error);
+}
