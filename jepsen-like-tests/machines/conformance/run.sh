@@ -4,14 +4,15 @@
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 home=${ENGRAM_CACHE:-$HOME/.cache/engram}/conformance
-set=conformance focus=. skip='^$' mode=anew workers=10 servers=0 from='' nodes=1 limit=7m results=$home/results sides='ours real'
+set=conformance focus=. skip='^$' mode=anew workers=10 servers=0 upgraded='' nodes=1 limit=7m results=$home/results sides='ours real'
 
 refuse() { echo "conformance: $1" >&2 && exit 2; }
 
 while [ $# -gt 0 ]; do
   case $1 in
     --resume | --retry | --report) mode=${1#--} ;;
-    --set | --focus | --skip | --workers | --servers | --from | --nodes | --limit | --results | --sides)
+    --upgraded) upgraded=true ;;
+    --set | --focus | --skip | --workers | --servers | --nodes | --limit | --results | --sides)
       [ $# -ge 2 ] || refuse "$1 needs a value"
       printf -v "${1#--}" %s "$2" && shift
       ;;
@@ -21,7 +22,7 @@ while [ $# -gt 0 ]; do
 done
 [[ $workers,$nodes =~ ^[1-9][0-9]*,[1-9]$ ]] || refuse "--workers takes a number from 1, --nodes one from 1 to 9"
 [[ $servers =~ ^[0-5]$ ]] || refuse "--servers takes a number from 0 to 5"
-[[ -z $from || (-x $from && $servers != 0) ]] || refuse "--from takes the path of a binary, and needs --servers"
+[[ -z $upgraded || $servers != 0 ]] || refuse "--upgraded needs --servers"
 [[ $limit =~ ^[1-9][0-9]*[smh]$ ]] || refuse "--limit takes a duration such as 90s or 7m"
 [[ $sides =~ ^(ours|real|ours\ real)$ ]] || refuse "--sides takes ours or real"
 [[ $set =~ ^(conformance|extended|workloads)$ ]] || refuse "--set takes conformance, extended or workloads"
@@ -64,12 +65,19 @@ due() {
     state == "none" || (mode == "retry" && state != "passed") { print $4 }'
 }
 
+make_packages() {
+  "$here/../../../build/fetch.sh" node-package debian-system last-packages
+  install -D -m 644 -t "$work/old" "$home"/../last-packages/*.deb
+  ENGRAM_BIN=${ENGRAM_BIN:-$here/../../../bin/engram} ENGRAM_DIST=$work/new "$here/../../../build/package.sh" deb node
+}
+
 run_side() {
   local count
   count=$(due "$1" | tee "$work/$1" | wc -l)
   [ "$count" -gt 0 ] || return 0
+  [[ -z $upgraded || $1 = real ]] || make_packages
   echo "conformance: $count tests on $1; results in $results/$1"
-  "$here/side.sh" "$1" "$work/$1" "$results/$1" $((count < workers ? count : workers)) "$nodes" "$limit" "$servers" "${from:+$(realpath "$from")}"
+  "$here/side.sh" "$1" "$work/$1" "$results/$1" $((count < workers ? count : workers)) "$nodes" "$limit" "$servers" "${upgraded:+$work}"
 }
 
 report() {

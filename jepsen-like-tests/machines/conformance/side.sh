@@ -1,16 +1,20 @@
 #!/usr/bin/env bash
 # Starts one cluster in a sandbox, and runs tests on it. A test that fails is a result, and no failure of this script.
 #
-#   side.sh ours|real NAMES-FILE RESULTS-FOLDER WORKERS NODES LIMIT SERVERS [OLDER-BINARY]
+#   side.sh ours|real NAMES-FILE RESULTS-FOLDER WORKERS NODES LIMIT SERVERS [FOLDER-WITH-OLD-AND-NEW-PACKAGES]
 . "$(dirname "$0")/../cluster/checks.sh"
 . "$(dirname "$0")/../cluster/servers.sh"
+. "$(dirname "$0")/../packages/last_release.sh"
 . "$(dirname "$0")/real.sh"
 begin_suite "conformance cluster" "$@"
-side=$1 names=$2 results=$3 workers=$4 node_count=$5 limit=$6 server_count=$7 older=${8:-} home=$ENGRAM_CACHE/conformance
+side=$1 names=$2 results=$3 workers=$4 node_count=$5 limit=$6 server_count=$7 packages=${8:-} home=$ENGRAM_CACHE/conformance
 
+# Only the machine's network is entered, because a Debian system does not have the cache.
 serve_images() {
-  on "$1" chroot "$home/registry" /agnhost fake-registry-server --port 5000 >"registry-$1.log" 2>&1 &
-  soon on "$1" curl --fail http://localhost:5000/v2/
+  local in_network=()
+  [ "$1" = one ] || in_network=(nsenter --net --target "$(first_process "$1")")
+  "${in_network[@]}" chroot "$home/registry" /agnhost fake-registry-server --port 5000 >"registry-$1.log" 2>&1 &
+  soon "${in_network[@]}" curl --fail http://localhost:5000/v2/
 }
 
 start_on_first_node() {
@@ -22,31 +26,38 @@ start_on_first_node() {
   done
 }
 
+start_from_binary() {
+  init_server s1
+  for ((number = 2; number <= server_count; number++)); do join_server "s$number"; done
+  for ((number = 1; number <= node_count; number++)); do join_worker "w$number"; done
+}
+
+start_and_upgrade_packages() {
+  local machines
+  machines="$(seq -f s%g "$server_count") $(seq -f w%g "$node_count")"
+  cp -r "$packages"/{old,new} .
+  for machine in $machines; do add_old_machine "$machine"; done
+  for machine in $machines; do
+    PATIENCE=0 soon install_on "$machine" new
+    soon engram_on s1 cluster status
+  done
+  use_server s1
+  engram_on s1 cluster status
+}
+
 # The tests connect to the servers in turn, as through a load balancer. Every server's certificate has the address 10.96.0.1.
 start_on_servers() {
-  init_server server1
-  for ((number = 2; number <= server_count; number++)); do join_server "server$number"; done
-  for ((number = 1; number <= node_count; number++)); do
-    join_worker "node$number"
-    serve_images "node$number"
-  done
+  if [ -n "$packages" ]; then start_and_upgrade_packages; else start_from_binary; fi
+  for ((number = 1; number <= node_count; number++)); do serve_images "w$number"; done
   for ((number = server_count; number >= 1; number--)); do
     iptables -t nat -A OUTPUT -p tcp -d 10.96.0.1 -m statistic --mode nth --every "$number" --packet 0 \
-      -j DNAT --to-destination "$(address_of "server$number"):6443"
+      -j DNAT --to-destination "$(address_of "s$number"):6443"
   done
   sed -i 's|server: .*|server: https://10.96.0.1:443|' "$KUBECONFIG"
 }
 
-upgrade_machines() {
-  for machine in $(seq -f server%g "$server_count") $(seq -f node%g "$node_count"); do
-    stop_engram "$machine" QUIT
-    start_engram "$machine"
-  done
-}
-
 if [ "$side" = ours ] && [ "$server_count" -gt 0 ]; then
-  ENGRAM_BIN=${older:-$ENGRAM_BIN} start_on_servers
-  [ -z "$older" ] || upgrade_machines
+  start_on_servers
 else
   start_on_first_node
 fi

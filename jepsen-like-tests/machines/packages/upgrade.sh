@@ -7,35 +7,19 @@
 . "$cluster/drill/history.sh"
 # shellcheck source=jepsen-like-tests/machines/packages/steps.sh
 . "$(dirname "$0")/steps.sh"
-# shellcheck source=jepsen-like-tests/machines/packages/systemd.sh
-. "$here/systemd.sh"
+# shellcheck source=jepsen-like-tests/machines/packages/last_release.sh
+. "$here/last_release.sh"
 prepare "packages, upgrade"
 busybox_image >/dev/null
 enter_sandbox deb node
 # The CoreDNS of 0.3.0 ends with its node.
 gap_seconds_max=10
 
-engram_on() { on "$1" timeout 600 /usr/bin/engram "${@:2}"; }
-
-# install_on MACHINE old|new: only s1 and the workers get the node package.
-install_on() {
-  local packages=("./$2"/engram_*.deb)
-  [[ $1 = s[2-9] ]] || packages+=("./$2"/engram-node_*.deb)
-  on "$1" apt-get install -y "${packages[@]}"
-}
-
 start_last_release() {
   local machine
   for machine in "${servers[@]}" "${workers[@]}"; do
-    add_debian "$machine"
-    soon install_on "$machine" old
-    ln -s ".disks/$machine/root/var/lib/engram/cluster" "$machine"
+    add_old_machine "$machine" --tls-san only-s1.example
     ln -s ../../root/var/log/drill ".disks/$machine/var/log/drill"
-    case $machine in
-      s1) engram_on s1 cluster init --tls-san only-s1.example ;;
-      s*) engram_on "$machine" cluster join "$(url_of s1)" --token "$(engram_on s1 cluster token server)" ;;
-      w*) engram_on "$machine" node --join "$(url_of s1)" --token "$(engram_on s1 cluster token node)" ;;
-    esac >/dev/null
   done
   use_server s1
   deploy_workload /usr/bin/engram
