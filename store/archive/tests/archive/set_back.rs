@@ -7,8 +7,8 @@ use engram_archive::*;
 
 use crate::model::*;
 
-/// Returns a store that ends with "old", its writer, and a copy that lacks the last two puts. A copy
-/// from a stop is at the end of a folder, so its writer continues the same timeline.
+/// Returns a store that ends with "old", its writer, and a copy that lacks the last two puts. A
+/// copy from a stop is at the end of a folder, so its writer continues the same timeline.
 fn create_copy(
     world: &World,
     is_from_stop: bool,
