@@ -163,6 +163,7 @@ async fn verify_needs_a_timeline_whenever_a_restore_does() {
     let mut member = shell.member(&ports, 0, "--backup-url=archive").await;
     shell.until("backup list archive", "TIMELINE").await;
     member.put("a", "1").await;
+    member.put("a", "2").await;
     member.stop(Signal::TERM).await;
     let report = shell.json("backup list archive").await;
     let first = report["periods"][0]["timeline"].as_str().expect("a name");
@@ -178,7 +179,7 @@ async fn verify_needs_a_timeline_whenever_a_restore_does() {
         shell.fails(&format!("backup {verb} archive"), "choose one with --timeline").await;
     }
     let verified = shell.ok(&format!("backup verify archive --timeline={first}")).await;
-    assert_lines(&verified, &["reached revision 2."]);
+    assert_lines(&verified, &["reached revision 3."]);
 }
 
 #[tokio::test]
