@@ -17,7 +17,7 @@ install_on() {
 add_old_machine() {
   add_debian "$1"
   soon install_on "$1" old
-  ln -s ".disks/$1/root/var/lib/engram/cluster" "$1"
+  ln -s ".disks/$1/debian/var/lib/engram/cluster" "$1"
   case $1 in
     s1) engram_on s1 cluster init "${@:2}" ;;
     s*) engram_on "$1" cluster join "$(url_of s1)" --token "$(engram_on s1 cluster token server)" ;;

@@ -18,7 +18,7 @@ unpack_debian() {
 
 # add_debian NAME
 add_debian() {
-  unpack_debian "$SANDBOX/.disks/$1/root"
+  unpack_debian "$SANDBOX/.disks/$1/debian"
   add_machine "$1"
   start_systemd "$1"
 }
@@ -33,7 +33,7 @@ reboot_debian() {
 }
 
 start_systemd() {
-  local system=$SANDBOX/.disks/$1/root
+  local system=$SANDBOX/.disks/$1/debian
   # shellcheck disable=SC2154 # checks.sh sets root.
   on "$1" unshare --pid --mount --fork "$root/jepsen-like-tests/machines/packages/systemd.sh" "$system" </dev/null &>"$SANDBOX/$1.boot.log" &
   soon pgrep --ns "$(first_process "$1")" --nslist net --exact systemd

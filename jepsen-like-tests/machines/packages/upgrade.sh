@@ -19,7 +19,7 @@ start_last_release() {
   local machine
   for machine in "${servers[@]}" "${workers[@]}"; do
     add_old_machine "$machine" --tls-san only-s1.example
-    ln -s ../../root/var/log/drill ".disks/$machine/var/log/drill"
+    ln -s ../../debian/var/log/drill ".disks/$machine/var/log/drill"
   done
   use_server s1
   deploy_workload /usr/bin/engram
@@ -72,7 +72,7 @@ check_shutdown() {
     fails prints shutdown.target on w2 systemctl show --property=Conflicts 'kubepods*'
   on w2 systemctl --no-block exit
   soon has_stopped_units w2
-  holds_now "in a shutdown of its machine, a pod has its grace period, DNS and the network" grep web-w1 .disks/w2/root/srv/saved
+  holds_now "in a shutdown of its machine, a pod has its grace period, DNS and the network" grep web-w1 .disks/w2/debian/srv/saved
   soon find_advice 'delete node'
   holds_now "the advice for a lost worker runs, with the packaged kubectl" follow s1 "$(find_advice 'delete node')"
 }

@@ -72,9 +72,9 @@ securityContext:
 {{/* The variables with which `engram ctl` acts as root. Takes the endpoints. */}}
 {{- define "engram.rootVariables" -}}
 - {name: ETCDCTL_ENDPOINTS, value: {{ quote . }}}
-- {name: ETCDCTL_CACERT, value: /etc/engram/root/ca.crt}
-- {name: ETCDCTL_CERT, value: /etc/engram/root/tls.crt}
-- {name: ETCDCTL_KEY, value: /etc/engram/root/tls.key}
+- {name: ETCDCTL_CACERT, value: /etc/engram/root-user/ca.crt}
+- {name: ETCDCTL_CERT, value: /etc/engram/root-user/tls.crt}
+- {name: ETCDCTL_KEY, value: /etc/engram/root-user/tls.key}
 {{- end }}
 
 {{- define "engram.claim" -}}
@@ -114,7 +114,7 @@ template:
         env: {{- include "engram.rootVariables" (join "," $endpoints) | nindent 10 }}
         resources: {requests: {cpu: 10m, memory: 32Mi}}
         volumeMounts:
-          - {name: root, mountPath: /etc/engram/root, readOnly: true}
+          - {name: root, mountPath: /etc/engram/root-user, readOnly: true}
           - {name: file, mountPath: /etc/engram/apply, readOnly: true}
     volumes:
       - name: root
