@@ -14,7 +14,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use system::logging;
+use system::{logging, scratch};
 use tikv_jemallocator::Jemalloc;
 
 use commands::{COMMANDS, DROP_INS, EntryPoint};
@@ -34,6 +34,9 @@ fn main() -> ExitCode {
 fn run_command() -> ExitCode {
     let mut args = std::env::args_os();
     let program = PathBuf::from(args.next().unwrap_or_default());
+    if program.ends_with(scratch::CLEANER_NAME) {
+        return scratch::run_cleaner(args);
+    }
     if let Some((name, entry)) = DROP_INS.iter().find(|(name, _)| program.ends_with(name)) {
         return start(name, *entry, args.collect());
     }

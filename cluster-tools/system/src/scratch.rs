@@ -3,11 +3,14 @@
 //! Invariant: the process still ends by that signal. Only a command that does not handle signals
 //! itself may create such a folder.
 
+use std::ffi::OsString;
 use std::fs::{self, Permissions};
-use std::io::{self, ErrorKind, Read as _};
+use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,8 +20,10 @@ use tempfile::TempDir;
 
 use crate::signals::is_ignored;
 
-/// A removal fails if another thread creates a file in the folder meanwhile.
-const REMOVAL_ATTEMPTS_MAX: usize = 100;
+/// The name under which the binary must call [`run_cleaner`].
+pub const CLEANER_NAME: &str = "engram-scratch-cleaner";
+
+const STOP_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::HUP];
 
 static OPEN_FOLDERS: Mutex<OpenFolders> =
     Mutex::new(OpenFolders { has_handlers: false, folders: Vec::new() });
@@ -71,7 +76,7 @@ fn install_handlers() -> io::Result<()> {
             remove_all_and_stop(number.load(Ordering::SeqCst) as i32);
         }
     })?;
-    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
+    for signal in STOP_SIGNALS {
         if !is_ignored(signal) {
             // Order: the number is stored before the thread wakes up.
             let raw = signal.as_raw();
@@ -85,12 +90,28 @@ fn install_handlers() -> io::Result<()> {
 fn remove_all_and_stop(signal: i32) {
     // The lock is held to the end, so the command waits instead of reporting missing files.
     let open = lock_folders();
-    for folder in &open.folders {
-        for _ in 0..REMOVAL_ATTEMPTS_MAX {
-            if fs::remove_dir_all(folder).is_err_and(|it| it.kind() == ErrorKind::NotFound) {
-                break;
-            }
-        }
-    }
+    let paths = || open.folders.iter().map(TempDir::path);
+    // Order: most files go first, because a second signal can kill the cleaner while it starts.
+    remove_all(paths());
+    // `exec` ends all other threads, which could create a removed folder again.
+    let mut cleaner = Command::new("/proc/self/exe");
+    drop(cleaner.arg0(CLEANER_NAME).arg(signal.to_string()).args(paths()).exec());
     drop(emulate_default_handler(signal));
+}
+
+/// Continues a process that a signal has stopped. The arguments are that signal and the folders.
+pub fn run_cleaner(mut args: impl Iterator<Item = OsString>) -> ExitCode {
+    for signal in STOP_SIGNALS {
+        // A second signal must not interrupt the removal.
+        drop(signal_hook::flag::register(signal.as_raw(), Arc::default()));
+    }
+    if let Some(signal) = args.next().and_then(|it| it.to_str()?.parse().ok()) {
+        remove_all(args);
+        drop(emulate_default_handler(signal));
+    }
+    ExitCode::FAILURE
+}
+
+fn remove_all(paths: impl Iterator<Item = impl AsRef<Path>>) {
+    paths.for_each(|path| drop(fs::remove_dir_all(path)));
 }

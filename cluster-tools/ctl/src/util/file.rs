@@ -2,11 +2,10 @@
 //!
 //! Must not know: the file's pages, or how the state is stored.
 
-use std::fs::Permissions;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use store::{Import, LogId};
+use system::scratch::ScratchFolder;
 
 use super::print::{self, Format};
 use super::restore::{Bump, import_database};
@@ -28,8 +27,7 @@ pub(super) fn hash_kv(
     format: Format,
 ) -> Result<(), ToolError> {
     let database = source::open_for_inspection(path)?;
-    let private = Permissions::from_mode(0o700);
-    let scratch = tempfile::Builder::new().prefix("engram-util-").permissions(private).tempdir()?;
+    let scratch = ScratchFolder::create("engram-util-")?;
     let damaged = |error: store::StorageError| ToolError::Damaged(error.to_string());
     let engine = (states.write)(scratch.path()).map_err(damaged)?;
     let placeholder_log_id = LogId { term: 0, index: 1 };

@@ -204,49 +204,53 @@ async fn a_corrupt_alarm_fails_verify_and_is_reported_by_a_restore() {
 }
 
 #[tokio::test]
-async fn a_terminated_verify_leaves_no_temporary_folder() {
+async fn a_terminated_command_leaves_no_temporary_folder() {
     let shell = Shell::new();
     shell.create_sources().await;
     let scratch = shell.path("scratch");
     fs::create_dir(&scratch).expect("created");
     let is_empty = || fs::read_dir(&scratch).expect("a folder").next().is_none();
-    let mut backoff = Backoff::start();
-    loop {
-        let mut command = shell.command("backup verify data");
-        let mut child = command.env("TMPDIR", &scratch).spawn().expect("it starts");
-        in_time("verify creates a folder or ends", async {
-            while is_empty() && child.try_wait().expect("a status").is_none() {
-                tokio::task::yield_now().await;
+    // The command races with the removal, and could create its folder again.
+    for line in ["backup verify data", "backup verify snapshot", "util hashkv snapshot"].repeat(20)
+    {
+        let mut backoff = Backoff::start();
+        loop {
+            let mut child = shell.command(line).env("TMPDIR", &scratch).spawn().expect("it starts");
+            in_time("the command creates a folder or ends", async {
+                while is_empty() && child.try_wait().expect("a status").is_none() {
+                    tokio::task::yield_now().await;
+                }
+            })
+            .await;
+            if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
+                kill_process(pid, Signal::TERM).expect("sent");
             }
-        })
-        .await;
-        if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id as i32)) {
-            kill_process(pid, Signal::TERM).expect("sent");
+            let status = in_time("the command ends", child.wait()).await.expect("a status");
+            assert!(is_empty(), "{line}: {status}");
+            if status.signal() == Some(Signal::TERM.as_raw()) {
+                break;
+            }
+            backoff.pause("the command ended before the signal").await;
         }
-        let status = in_time("verify ends", child.wait()).await.expect("a status");
-        assert!(is_empty(), "{status}");
-        if status.signal() == Some(Signal::TERM.as_raw()) {
-            break;
-        }
-        backoff.pause("verify ended before the signal").await;
     }
 }
 
 #[tokio::test]
 async fn save_replaces_the_partial_file_of_a_killed_save_but_not_of_a_running_one() {
     let (shell, (_folder, member)) = (Shell::new(), new_member("").await);
-    let save =
-        format!("backup save a.db --endpoints=127.0.0.1:{} {}", member.port, long_timeouts());
-    let part = shell.path("a.db.engram-part");
-    let running = fs::File::create(&part).expect("created");
-    running.lock().expect("locked");
-    shell.fails(&save, "another backup is writing it").await;
-    assert!(part.exists());
-    running.unlock().expect("unlocked");
-    shell.ok(&save).await;
-    shell.fails("backup save a.db --endpoints=127.0.0.1:1", "cannot reach").await;
-    assert!(!part.exists());
-    shell.ok("backup verify a.db").await;
+    for (verb, part) in [("backup save", "a.db.engram-part"), ("ctl snapshot save", "a.db.part")] {
+        let save = format!("{verb} a.db --endpoints=127.0.0.1:{} {}", member.port, long_timeouts());
+        let part = shell.path(part);
+        let running = fs::File::create(&part).expect("created");
+        running.lock().expect("locked");
+        shell.fails(&save, "another backup is writing it").await;
+        assert!(part.exists());
+        running.unlock().expect("unlocked");
+        shell.ok(&save).await;
+        shell.fails(&format!("{verb} a.db --endpoints=127.0.0.1:1"), "cannot reach").await;
+        assert!(!part.exists());
+        shell.ok("backup verify a.db").await;
+    }
 }
 
 /// Runs `engram LINE` on a server's machine, and returns its output. It must succeed.
