@@ -3,6 +3,8 @@
 //! Invariant: a snapshot file is either complete or absent. The download goes to a temporary file
 //! next to it, which is removed on failure.
 
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -197,17 +199,7 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
         return Err(ToolError::Usage(text.to_owned()));
     }
     let temp_path = PathBuf::from(format!("{}.part", file.display()));
-    let saved = save(global, &temp_path).await;
-    let (size, version) = match saved {
-        Ok(saved) => saved,
-        Err(error) => {
-            // A partial snapshot is useless. An error from removing it is ignored, so that it does
-            // not hide the original error.
-            drop(tokio::fs::remove_file(&temp_path).await);
-            return Err(error);
-        }
-    };
-    durable::rename(&temp_path, &file)?;
+    let (size, version) = save(global, &file, &temp_path, |_| Ok(())).await?;
     let path = file.display().to_string();
     match global.output.format {
         Format::Table => show::line(format!("Snapshot saved at {path}, {}", bytes(size))),
@@ -226,15 +218,32 @@ pub(crate) async fn snapshot(global: &Global, verb: SnapshotVerb) -> Result<(), 
     }
 }
 
-/// Streams the database into a file and syncs the file. Returns its size and the server's storage
-/// version.
-pub(super) async fn save(global: &Global, temp_path: &Path) -> Result<(u64, String), ToolError> {
+/// Downloads a snapshot to `temp_path`, and renames it to `path` if it passes `check`. Returns its
+/// size and the server's storage version.
+pub(super) async fn save(
+    global: &Global,
+    path: &Path,
+    temp_path: &Path,
+    check: fn(&File) -> Result<(), ToolError>,
+) -> Result<(u64, String), ToolError> {
+    let file = durable::create_part(temp_path).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot write {}: {error}", path.display()))
+    })?;
+    let saved = download(global, &file).await.and_then(|saved| {
+        check(&file)?;
+        durable::rename(temp_path, path)?;
+        Ok(saved)
+    });
+    // An error from removing a partial snapshot must not hide the original error.
+    saved.inspect_err(|_| drop(std::fs::remove_file(temp_path)))
+}
+
+/// Streams the database into a file and syncs the file.
+async fn download(global: &Global, file: &File) -> Result<(u64, String), ToolError> {
     let mut client =
         MaintenanceClient::new(global.channel().await?).max_decoding_message_size(usize::MAX);
     let mut stream = client.snapshot(pb::SnapshotRequest {}).await?.into_inner();
-    let mut options = tokio::fs::OpenOptions::new();
-    let mut out =
-        options.write(true).create(true).truncate(true).mode(0o600).open(temp_path).await?;
+    let mut out = tokio::fs::File::from_std(file.try_clone()?);
     let (mut size, mut version) = (0u64, String::new());
     while let Some(part) = stream.message().await? {
         if !part.version.is_empty() {

@@ -3,8 +3,7 @@
 //! Invariants: the file is complete or unchanged; only an earlier backup of the same kind is
 //! replaced, so a snapshot never takes the place of a file that has a cluster's keys.
 
-use std::fs::{self, File, Metadata};
-use std::io;
+use std::fs::{File, Metadata};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -47,17 +46,9 @@ impl SaveOptions {
         local: Option<LocalCluster>,
     ) -> Result<(), ToolError> {
         self.check_replaceable(local)?;
-        let path = std::path::absolute(&self.file)?;
-        let part = path.with_added_extension("engram-part");
-        let file = durable::create_part(&part).map_err(|error| {
-            io::Error::new(error.kind(), format!("cannot write {}: {error}", self.file.display()))
-        })?;
-        let saved = maintenance::save(global, &part).await.and_then(|(bytes, _)| {
-            bbolt::check_trailer(&file)?;
-            durable::rename(&part, &path)?;
-            Ok(bytes)
-        });
-        let bytes = saved.inspect_err(|_| drop(fs::remove_file(&part)))?;
+        let part = std::path::absolute(&self.file)?.with_added_extension("engram-part");
+        let check = |file: &File| Ok(bbolt::check_trailer(file)?);
+        let (bytes, _) = maintenance::save(global, &self.file, &part, check).await?;
         let remark = "It is a snapshot of the store, without certificates or encryption keys.";
         self.report(&global.output, "snapshot", bytes, remark)
     }
