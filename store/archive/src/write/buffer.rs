@@ -108,6 +108,11 @@ impl ChangeBuffer {
         self.state.lock().base
     }
 
+    /// Returns whether the buffer continues from a position.
+    pub(super) fn contains(&self, position: Position) -> bool {
+        self.state.lock().count_up_to(position).is_some()
+    }
+
     /// Drops the entries up to a position. Returns false, and drops nothing, if the buffer does not
     /// continue from there.
     pub(super) fn release(&self, archived: Position) -> bool {

@@ -39,11 +39,12 @@ impl Resumption<'_> {
         };
         // Order: a folder of this store that was read before is not ahead of the buffer after this.
         let catch_up = || if self.is_finishing { Ok(()) } else { source.catch_up() };
-        // A store that is behind a later gap of its timeline was set back.
+        // A store that has not passed a later gap of its timeline may have been set back.
         let is_set_back = |name: &FolderName, later: &TimelineHead| {
             let mut own = later.predecessors.iter().filter(|it| it.is_same_store);
             !self.is_finishing
-                && own.any(|it| it.timeline == name.timeline() && it.index_max > buffer.end().index)
+                && own
+                    .any(|it| it.timeline == name.timeline() && it.index_max >= buffer.end().index)
         };
         let mut later = Vec::new();
         for name in names.iter().rev().take(TRIED_FOLDERS_MAX).filter(|it| !it.is_format_1()) {
@@ -88,9 +89,8 @@ impl Resumption<'_> {
         // A timeline that ends within the buffer, but with another digest, belongs to another
         // store.
         let (oldest, start) = (buffer.start(), buffer.end());
-        let earlier = || all.iter().filter(|it| it.leads_to(cluster_id, oldest));
-        let newest = earlier().filter(|it| !earlier().any(|later| it.precedes(later)));
-        let own = newest.max_by_key(|it| it.end.index);
+        let candidates = self.list_candidates(all, cluster_id, oldest);
+        let own = candidates.iter().copied().max_by_key(|it| it.end.index);
         self.check_encryption(|| self.is_encrypted(own, all))?;
         let now_ms = buffer.clock().now_ms();
         let counted_ms = own.map_or(0, |it| count_uptime(it.last_folder(), &it.head));
@@ -115,6 +115,9 @@ impl Resumption<'_> {
             cluster_id,
             origin_ms: own.map_or(now_ms, |it| it.head.origin_ms),
             predecessors: match own {
+                Some(_) if candidates.len() > 1 => {
+                    all.iter().map(|it| record_unknown_store(it, uptime_ms)).collect()
+                }
                 Some(own) => list_predecessors(own, all, start, Some(ended_ms)),
                 None => all.iter().map(|it| record_other_store(it, uptime_ms)).collect(),
             },
@@ -123,6 +126,26 @@ impl Resumption<'_> {
             rehearsed_uptime_ms: uptime_ms,
             ..TimelineHead::default()
         })
+    }
+
+    /// Returns the timelines that this store can have written last, before a gap up to `oldest`.
+    /// There are several if a copy of the store has run, and this process has written none of them.
+    fn list_candidates<'a>(
+        &self,
+        all: &'a [Timeline],
+        cluster_id: u64,
+        oldest: Position,
+    ) -> Vec<&'a Timeline> {
+        let earlier = || all.iter().filter(|it| it.leads_to(cluster_id, oldest));
+        let is_followed = |it: &Timeline, later: &Timeline| {
+            it.precedes(later) || later.list_records_of(it).any(|seen| seen.index_max == 0)
+        };
+        let newest = earlier().filter(|it| !earlier().any(|later| is_followed(it, later)));
+        let is_previous = |Folder { name, .. }: &Folder| {
+            self.previous.is_some_and(|it| *name == it.folder || name.path == it.head.parent)
+        };
+        let previous = newest.clone().find(|it| it.list_folders().any(is_previous));
+        previous.map_or_else(|| newest.collect(), |own| vec![own])
     }
 
     /// Keeps a member without a public key from following an encrypted timeline with plain files.
@@ -217,6 +240,12 @@ fn record_other_store(other: &Timeline, seen_uptime_ms: u64) -> Predecessor {
         uptime_ms: other.head.uptime_ms,
         seen_uptime_ms,
     }
+}
+
+/// Records a timeline that may be this store's or a copy's. Every timeline has passed the index 0,
+/// so it counts as having run beside the writer's, and is not pruned.
+fn record_unknown_store(other: &Timeline, seen_uptime_ms: u64) -> Predecessor {
+    Predecessor { is_same_store: true, index_max: 0, ..record_other_store(other, seen_uptime_ms) }
 }
 
 /// How long the former servers of an `engram cluster` may write after a restore. They look for the

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use proto::archive::{Position, TimelineHead};
 
+use super::buffer::ChangeBuffer;
 use super::prune::{Pruner, Survey};
 use super::resume::{HANDOVER, record_handover};
 use super::shared::{Session, Shared, Task, WrittenBytes};
@@ -93,13 +94,13 @@ fn find_session(shared: &Shared) -> Option<Session> {
     shared.session().filter(|_| shared.is_writer() && !shared.is_stopping())
 }
 
-/// Returns whether a timeline passes through the session's folder and goes on without this store,
-/// which is at `index`. A wiped store repeats the first entries of its predecessor, and a disk that
-/// was set back has an earlier state.
-fn is_ahead(timeline: &Timeline, session: &Session, index: u64) -> bool {
+/// Returns whether a timeline passes through the session's folder and goes on without this store.
+/// A wiped store repeats the first entries of its predecessor, and a disk that was set back has an
+/// earlier state.
+fn is_ahead(timeline: &Timeline, session: &Session, buffer: &ChangeBuffer) -> bool {
     let is_passed = |it: &Folder| it.name == session.folder && it.end.index < timeline.end.index;
     timeline.list_folders().any(is_passed)
-        && (timeline.head.origin_ms != session.head.origin_ms || timeline.end.index > index)
+        && (timeline.head.origin_ms != session.head.origin_ms || !buffer.contains(timeline.end))
 }
 
 fn interrupted() -> ArchiveError {
@@ -215,7 +216,7 @@ impl UpkeepStep<'_> {
             (shared.now(), shared.buffer.end().index, shared.state.lock().written);
         let (session, all, at) = self.list(&archive)?;
         let (own, uptime_ms) = (&all[at], session.uptime_ms(time));
-        if is_ahead(own, &session, index) || !own.has_folder(&session.folder) {
+        if is_ahead(own, &session, &shared.buffer) || !own.has_folder(&session.folder) {
             // The store may leave that history with its next entry. It must neither rely on the
             // snapshots of that history nor prune it.
             let mut listed = own.list_folders().flat_map(|it| &it.snapshots);

@@ -91,6 +91,78 @@ fn a_copy_does_not_prune_the_original_after_a_gap_of_its_own() {
 }
 
 #[test]
+fn a_copy_prunes_only_its_own_history_if_a_longer_timeline_ran_beside_it() {
+    for (is_restarted, is_original_last) in
+        [(false, false), (false, true), (true, false), (true, true)]
+    {
+        let world = World::default();
+        let [original, copy] = [(); 2].map(|()| world.create_store());
+        stop(world.start(&original, settings()));
+        original.lose_changes();
+        let old_writer = world.start(&original, settings());
+        for value in ["same", "oldest", "older", "old"] {
+            world.archive(&original, &old_writer, value);
+        }
+        stop(old_writer);
+        copy.lose_changes();
+        copy.buffer.reset(copy.put(b"same"));
+        let start = || world.start(&copy, ArchiveSettings { bytes_max: Some(1), ..settings() });
+        let mut writer = start();
+        world.archive(&copy, &writer, "new");
+        if is_original_last {
+            let old_writer = world.start(&original, settings());
+            world.archive(&original, &old_writer, "old");
+            stop(old_writer);
+        }
+        // Each further gap must not leave another timeline behind.
+        for _ in 0..3 {
+            let mut running = Some(writer);
+            running.take_if(|_| is_restarted).into_iter().for_each(stop);
+            (0..2).for_each(|_| copy.lose_changes());
+            writer = running.unwrap_or_else(start);
+            world.archive_every((&copy, &writer), MINUTE, 30);
+        }
+        assert_ends(&world, &["old", "filler"]);
+        let ends = Vec::from_iter(world.timelines().iter().map(|it| it.end.index));
+        assert_eq!(ends.len(), if is_restarted { 3 } else { 2 }, "{ends:?}");
+    }
+}
+
+#[test]
+fn a_copy_that_passes_the_original_on_a_full_volume_does_not_prune_the_originals_history() {
+    let (world, short) = (World::default(), ArchiveSettings { retention: HOUR, ..settings() });
+    let (original, old_writer, copy) = create_copy(&world, true);
+    let writer = world.start(&copy, short);
+    world.archive_every((&original, &old_writer), HOUR, 1);
+    stop(old_writer);
+    let snapshots = world.list_files("/snapshots/");
+    world.bucket.limit_size(Some(world.bucket.bytes()));
+    world.archive_every((&copy, &writer), HOUR, 6);
+    assert_eq!(world.list_files("/snapshots/"), snapshots);
+    assert!(writer.status().gap >= HOUR);
+    world.bucket.limit_size(None);
+    copy.put(b"new");
+    world.step(&writer, MINUTE);
+    assert_ends(&world, &["filler", "new"]);
+}
+
+#[test]
+fn a_restore_does_not_prefer_the_history_that_a_store_has_left_at_the_index_of_a_gap() {
+    let world = World::default();
+    let [original, copy] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&original, settings()));
+    original.lose_changes();
+    let old_writer = world.start(&original, settings());
+    world.archive(&original, &old_writer, "old");
+    stop(old_writer);
+    copy.put(b"newer");
+    copy.put(b"new");
+    stop(world.start(&copy, settings()));
+    assert_ends(&world, &["old", "new"]);
+    assert_has(world.restore(Target::Latest), "--timeline");
+}
+
+#[test]
 fn a_restore_needs_a_timeline_after_a_store_was_set_back_to_before_a_gap() {
     let world = World::default();
     let [original, copy] = [(); 2].map(|()| world.create_store());
