@@ -17,8 +17,6 @@ use crate::records::{StoreClient, find_member};
 use crate::settings::ServerRecord;
 use crate::shared_settings::SharedSettings;
 
-/// The endings of the settings whose files restrict access, and take effect without a restart.
-const RELOADED_POLICIES: [&str; 3] = ["authentication-config", "authorization-config", "crl-file"];
 const RECORD: &str = "settings";
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -66,13 +64,12 @@ pub(crate) async fn select_for_joiner(context: &ServerContext) -> Result<SharedS
     let mut live = Vec::new();
     for (server, report) in voters.iter().zip(collect_reports(&context.local, &voters).await) {
         let Ok(report) = report else { continue };
-        // The joiner must not get a policy that a server has replaced, perhaps by a stricter one.
+        // The joiner must not get a policy, a CA or a token that a server has replaced.
         let in_use = report.in_use.as_ref().map_or(&report.running, |it| &it.shared);
-        let is_policy = |name: &&str| RELOADED_POLICIES.iter().any(|end| name.ends_with(end));
-        if let Some(name) = in_use.list_differences(&report.running).into_iter().find(is_policy) {
+        if let Some(name) = in_use.list_differences(&report.running).first() {
             bail!(
-                "a file of {name} has been edited on {0} since its start: remove any dead server, \
-                 and run `engram cluster settings apply` on {0}",
+                "a file of {name} has been edited or renewed on {0} since its start: remove any \
+                 dead server, and run `engram cluster settings apply` on {0}",
                 server.name
             );
         }

@@ -46,11 +46,34 @@ async fn join_waits_while_a_server_has_reloaded_an_edited_policy() {
     fs::remove_file(first.folder().with_file_name("policy.yaml")).unwrap();
     let mut second = TestServer::new("s2");
     second.spawn(&format!("{} {} --wait=5m", first.invite().await, second.flags()));
-    let reason = "authorization-config has been edited on s1";
+    let reason = "authorization-config has been edited or renewed on s1";
     wait_until("the reason", async || second.read("stderr").contains(reason)).await;
     assert_eq!(first.count_members().await, (1, 0));
     first.write("policy.yaml", &policy("first"));
     second.wait_until_ready().await;
+}
+
+#[tokio::test]
+async fn join_waits_while_a_server_has_reloaded_the_kubeconfig_of_a_webhook() {
+    let port = free_ports();
+    let with = |token: &str| {
+        format!(
+            "{{apiVersion: v1, kind: Config, current-context: a, \
+             contexts: [{{name: a, context: {{cluster: a, user: a}}}}], \
+             clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:{port}'}}}}], \
+             users: [{{name: a, user: {{token: {token}}}}}]}}"
+        )
+    };
+    let mut first = TestServer::new("s1");
+    let (name, path) =
+        ("authentication-token-webhook-config-file", first.write("policy.yaml", &with("old")));
+    first.start(&format!("init --apiserver-arg={name}={path} {}", first.flags())).await;
+    edit_policy(&first, &with("new"), RELOADED).await;
+    let mut second = TestServer::new("s2");
+    second.spawn(&format!("{} {} --wait=5m", first.invite().await, second.flags()));
+    let reason = format!("{name} has been edited or renewed on s1");
+    wait_until("the reason", async || second.read("stderr").contains(&reason)).await;
+    assert_eq!(first.count_members().await, (1, 0));
 }
 
 #[tokio::test]
