@@ -50,3 +50,24 @@ pub(super) fn build_body(
     out.put_slice(b"}");
     (out.freeze(), revision_range)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_has_one_kind_and_one_revision_whatever_was_stored() {
+        let head = r#"{"kind":"Pod","apiVersion":"v1","metadata":{"resourceVersion":"7""#;
+        for (stored, rest) in [
+            (r#"{"metadata":{}}"#, "}}"),
+            (r#"{"apiVersion":"v0","kind":"Old","metadata":{"resourceVersion":"1"}}"#, "}}"),
+            (
+                r#"{"a\"":{"kind":1},"metadata":{"name":"\\"}}"#,
+                r#","name":"\\"},"a\"":{"kind":1}}"#,
+            ),
+        ] {
+            let response = lay_out_stored(stored.as_bytes(), "Pod", "v1", Revision(7));
+            assert_eq!(response, Some(format!("{head}{rest}").into()), "{stored}");
+        }
+    }
+}

@@ -49,6 +49,19 @@ fn pointers_keep_their_zero_values() {
 }
 
 #[test]
+fn a_time_in_utc_is_formatted_again_unless_it_has_the_canonical_spelling() {
+    for text in ["2026-01-02T03:04:05Z", "2026-01-02T3:04:05Z", "2026-01-02T03:04:05.9Z"] {
+        let value = json!({"metadata": {"creationTimestamp": text}});
+        let result = normalized("", "Pod", value).expect("a pod");
+        assert_eq!(
+            result["metadata"]["creationTimestamp"],
+            json!("2026-01-02T03:04:05Z"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn quantities_and_times_are_formatted_as_in_go() {
     let value = json!({
         "metadata": {"creationTimestamp": "2026-01-02T03:04:05.9+02:00"},
