@@ -4,15 +4,17 @@
 #   build/binary.sh [BUILD] [--suites]   --suites adds the programs of the suites
 #   build/binary.sh [BUILD] --store      bin/store/engram, which has no Kubernetes, and bin/engram-harness
 #   build/binary.sh --harness            bin/engram-harness alone
+#   build/binary.sh [BUILD] --for ARCH   bin/ARCH/engram, the store alone, for x86_64 or aarch64, with a release's C toolchain
 #
 # Cargo.toml describes the builds dev, quick, measure and release; the default is $ENGRAM_BUILD, or quick. The full release build
 # uses the profile that build/profile.sh has left in the cache, if there is one (docs/adr/0018-profile-guided-release.md).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/pgo/settings.sh
+. build/toolchain.sh
 profile=${ENGRAM_BUILD:-quick}
 case ${1:-} in dev | quick | measure | release) profile=$1 && shift ;; esac
-[ "$profile" != release ] || use_release_rocksdb
+[[ $profile != release || ${1:-} = --for ]] || use_release_toolchain
 
 bin=${ENGRAM_BIN_DIR:-bin}
 output=$ENGRAM_TARGET_DIR/${profile/dev/debug}
@@ -30,6 +32,20 @@ leave() {
 if [ "${1:-}" = --harness ]; then
   cargo build "${build[@]}" --package engram-harness --bins
   leave engram-harness
+  exit
+fi
+
+if [ "${1:-}" = --for ]; then
+  [[ ${2:-} =~ ^(x86_64|aarch64)$ ]] || { echo "build: --for takes x86_64 or aarch64" >&2 && exit 2; }
+  target=$2-unknown-linux-gnu
+  [ -d "$(rustc --print target-libdir --target "$target")" ] || rustup target add "$target"
+  use_toolchain "$2"
+  export ROCKSDB_LIB_DIR=$ENGRAM_CACHE/rocksdb/$2/${ROCKSDB_LIB_DIR##*/}
+  ROCKSDB_ARCH=$2 build/ready.sh
+  # A folder of its own keeps the other linker from outdating the build scripts of the tests.
+  cargo build "${build[@]}" --target "$target" --target-dir "$ENGRAM_TARGET_DIR/portable" --package engram --no-default-features --bins
+  bin=$bin/$2 output=$ENGRAM_TARGET_DIR/portable/$target/${output##*/}
+  leave engram
   exit
 fi
 

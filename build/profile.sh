@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . build/pgo/settings.sh
+. build/toolchain.sh
 [ -z "$pgo_overridden" ] || { echo "profile: unset $pgo_overridden, which replaces the flags of a profile" >&2 && exit 1; }
 profdata=$(rustc --print sysroot)/lib/rustlib/$pgo_host/bin/llvm-profdata
 if [ ! -x "$profdata" ]; then
@@ -11,7 +12,7 @@ if [ ! -x "$profdata" ]; then
   rustup component add llvm-tools
 fi
 
-use_release_rocksdb
+use_release_toolchain
 raw=$ENGRAM_CACHE/profile/raw
 rm -rf "$raw" && mkdir -p "$raw" "$pgo_dir"
 cargo build --profile release --locked --package engram --bin engram "${pgo_flags[@]}" \

@@ -6,12 +6,15 @@
 # all of them, as RocksDB's own `make unity.a` does with one: a file by itself spends most of its time on the same headers.
 # The defines are those of that package's build script. The level is -O2, as in RocksDB's own release, unless the folder's
 # name ends in -O1. Where the system is not Linux, that build script compiles the archive itself.
+# The toolchain of a release compiles the -O2 archive if micromamba is installed, and any archive for the processor $ROCKSDB_ARCH.
+# Such an archive contains its C++ library, so any linker can use it.
 # Progress: one line that moves on a terminal, a plain line every half minute elsewhere.
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=build/env.sh
 . "$root/build/env.sh"
 cd "$root"
+. build/toolchain.sh
 
 archive=$ROCKSDB_LIB_DIR/librocksdb.a
 output=$ENGRAM_CACHE/rocksdb/build
@@ -19,6 +22,11 @@ log=$ENGRAM_CACHE/rocksdb/build.log
 units=16
 level=-O2
 [[ $ROCKSDB_LIB_DIR != *-O1 ]] || level=-O1
+arch=${ROCKSDB_ARCH:-$(uname -m)} toolchain=''
+if [ -n "${ROCKSDB_ARCH:-}" ] || { [ "$level" = -O2 ] && has_toolchain; }; then
+  use_toolchain "$arch"
+  export CXX=$toolchain-g++
+fi
 rm -rf "$output"
 mkdir -p "$ROCKSDB_LIB_DIR" "$output"
 
@@ -56,15 +64,23 @@ flags=(
   -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT
   -I"$package/rocksdb/include" -I"$package/rocksdb" -I"$package" -I"$lz4/liblz4/lib"
 )
-[ "$(uname -m)" != aarch64 ] || flags+=(-march=armv8-a+crc+crypto)
+[ "$arch" != aarch64 ] || flags+=(-march=armv8-a+crc+crypto)
 
 compile_units() {
   (cd "$package/rocksdb" && write_units)
   cp "$package/build_version.cc" "$output/"
   # A unit takes up to 1.3 GB of memory.
   printf '%s\0' "$output"/*.cc |
-    xargs -0 -P "$(nproc)" -I{} "${CXX:-g++}" "${flags[@]}" -c {} -o {}.o &&
-    ar crs "$output/librocksdb.a" "$output"/*.o
+    xargs -0 -P "$(nproc)" -I{} "${CXX:-g++}" "${flags[@]}" -c {} -o {}.o
+  [ -z "$toolchain" ] || include_cxx_library
+  "${toolchain:+$toolchain-}ar" crs "$output/librocksdb.a" "$output"/*.o
+}
+
+# Replaces the units by one object that exports only RocksDB's C API.
+include_cxx_library() {
+  "$toolchain-ld" --relocatable --force-group-allocation -o "$output/all" "$output"/*.o "$("$CXX" -print-file-name=libstdc++.a)"
+  rm "$output"/*.o
+  "$toolchain-objcopy" --wildcard --keep-global-symbol='rocksdb_*' "$output/all" "$output/rocksdb.o"
 }
 
 compile_by_cargo() {
@@ -85,12 +101,13 @@ progress() {
 install_archive() {
   cp "$output/librocksdb.a" "$archive.new.$$"
   mv "$archive.new.$$" "$archive"
+  if [ -n "$toolchain" ]; then touch "$ROCKSDB_LIB_DIR/portable"; else rm -f "$ROCKSDB_LIB_DIR/portable"; fi
   rm -rf "$output"
   printf 'build: RocksDB is in %s (%d s)\n' "$archive" $((SECONDS - started)) >&2
 }
 
 started=$SECONDS
-if [ "$level" = -O1 ] && [ "$(uname -m)" = x86_64 ] && command -v micromamba >/dev/null; then
+if [ "$level" = -O1 ] && [ "$(uname -m),$arch" = x86_64,x86_64 ] && command -v micromamba >/dev/null; then
   printf 'build: downloading RocksDB from conda-forge, once on this machine\n' >&2
   if (cd "$output" && "$root/build/rocksdb-conda.sh" "$package") >"$output-conda.log" 2>&1; then
     install_archive

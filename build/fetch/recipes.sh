@@ -320,6 +320,32 @@ get_llvm() {
   provides "$cache/tools/llvm/bin/llvm-cov" "$cache/tools/llvm/bin/llvm-profdata"
 }
 
+# fetch_toolchain ARCH
+fetch_toolchain() {
+  local home=$cache/toolchain/$1 platform=linux-${1/x86_64/64} gcc
+  gcc=$home/bin/$1-conda-linux-gnu-gcc
+  from_conda "$home" "gxx_impl_$platform=14" "sysroot_$platform=2.28"
+  make_link "$1-conda-linux-gnu/sysroot" "$home/sysroot"
+  # conda-forge's compiler would make every program look for its libraries in this cache.
+  sed -i 's/%{!static:-rpath [^}]*}//' "$("$gcc" -print-file-name=specs)"
+  # Rust asks for the shared unwinder, and the linker finds the static one first.
+  mkdir "$home/static"
+  echo 'GROUP(-lgcc_eh -lgcc)' >"$home/static/libgcc_s.so"
+  printf '#!/bin/sh\nexec "%s" -L"%s" "$@"\n' "$gcc" "$home/static" >"$home/bin/link-with-gcc"
+  chmod +x "$home/bin/link-with-gcc"
+  provides "$home/bin/link-with-gcc"
+}
+
+get_toolchain_x86_64() { fetch_toolchain x86_64; }
+
+get_toolchain_aarch64() { fetch_toolchain aarch64; }
+
+get_qemu_user() {
+  unpack_deb "$cache/qemu-user" qemu-user-static
+  find "$cache/qemu-user/usr/bin" -type f ! -name qemu-aarch64-static -delete
+  provides "$cache/qemu-user/usr/bin/qemu-aarch64-static"
+}
+
 get_seaweedfs() {
   local home=$cache/tools/seaweedfs
   from_conda "$home" seaweedfs=4.18

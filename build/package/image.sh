@@ -48,6 +48,8 @@ image_files() {
   # The licences of Debian's files, and their versions where image scanners look for them.
   mkdir -p "$1/var/lib/dpkg/status.d"
   for package in libc6 libgcc-s1 libstdc++6 ca-certificates; do
+    # The binary of a release contains GCC's libraries.
+    [[ $package != lib[gs]* || -n $(find "$1" -name 'libstdc++.so*') ]] || continue
     install -D -m 644 {,"$1"}"/usr/share/doc/$package/copyright"
     dpkg-query -W -f 'Package: ${Package}\nSource: ${source:Package}\nVersion: ${Version}\n\n' "$package" \
       >"$1/var/lib/dpkg/status.d/$package"

@@ -11,9 +11,3 @@ pgo_overridden=${pgo_overridden:-${CARGO_ENCODED_RUSTFLAGS+CARGO_ENCODED_RUSTFLA
 # With --target, build scripts are compiled without the flags. LLVM would also count a `select` whose condition is undefined,
 # and one such enormous count makes all other code look cold.
 pgo_flags=(--target "$pgo_host" --config 'build.rustflags=["-Cllvm-args=-pgo-instr-select=false"]')
-
-# Makes the following builds link the fully optimised RocksDB, and compiles it if it is missing.
-use_release_rocksdb() {
-  export ROCKSDB_LIB_DIR=${ROCKSDB_LIB_DIR%-O1}
-  build/ready.sh
-}

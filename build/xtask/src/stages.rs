@@ -326,7 +326,9 @@ mod tests {
                 install -D /dev/null "$folder/librocksdb.a"
             done
             printf '#!/bin/sh\necho "$ROCKSDB_LIB_DIR"; exit 1' >"$ENGRAM_CACHE/cargo"
-            chmod +x "$ENGRAM_CACHE/cargo"
+            # No toolchain is fetched for an unknown processor.
+            printf '#!/bin/sh\necho Linux' >"$ENGRAM_CACHE/uname"
+            chmod +x "$ENGRAM_CACHE"/{cargo,uname}
             PATH=$ENGRAM_CACHE:$PATH build/binary.sh "$0""#;
         let mut command = Command::new("bash");
         command

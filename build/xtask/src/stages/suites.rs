@@ -147,6 +147,12 @@ pub(crate) const SUITES: &[Suite] = &[
         .needs("root, kubectl")
         .whole_in_test()
         .in_release(),
+    script("packages, old glibc", 10, "jepsen-like-tests/machines/packages/old-glibc.sh")
+        .needs("root")
+        .in_release(),
+    script("arm64", 30, "jepsen-like-tests/machines/packages/arm64.sh")
+        .needs("root, etcd, qemu-user, toolchain-aarch64")
+        .alone(),
     script("packages, Debian", 4, "jepsen-like-tests/machines/packages/debian.sh")
         .needs("root, kubectl")
         .in_release(),
