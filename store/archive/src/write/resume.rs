@@ -129,7 +129,7 @@ impl Resumption<'_> {
     }
 
     /// Returns the timelines that this store can have written last, before a gap up to `oldest`.
-    /// There are several if a copy of the store has run, and this process has written none of them.
+    /// There are several if timelines ran side by side, and this process has written none of them.
     fn list_candidates<'a>(
         &self,
         all: &'a [Timeline],
@@ -138,7 +138,14 @@ impl Resumption<'_> {
     ) -> Vec<&'a Timeline> {
         let earlier = || all.iter().filter(|it| it.leads_to(cluster_id, oldest));
         let is_followed = |it: &Timeline, later: &Timeline| {
-            it.precedes(later) || later.list_records_of(it).any(|seen| seen.index_max == 0)
+            // A former leader's head can arrive after its successor has listed the archive.
+            let is_late_head = it.start().is_none()
+                && it.end.index < later.end.index
+                && it.end.revision <= later.head.first_revision;
+            it.precedes(later)
+                || is_late_head
+                || later.lost_parent.as_ref().is_some_and(|(_, end)| *end == it.end)
+                || later.list_records_of(it).any(|seen| seen.index_max == 0)
         };
         let newest = earlier().filter(|it| !earlier().any(|later| is_followed(it, later)));
         let is_previous = |Folder { name, .. }: &Folder| {

@@ -412,3 +412,40 @@ fn the_threads_of_a_writer_archive_to_a_folder_and_upload_the_rest_when_they_sto
     let archive = Archive::open(&url, PrivateKeys::default(), std::env::temp_dir()).unwrap();
     assert_eq!(restore(&archive, None, Target::Latest), "pending");
 }
+
+#[test]
+fn a_gap_after_a_missing_folder_needs_no_choice_of_a_timeline() {
+    let world = World::default();
+    let store = world.create_store();
+    for value in ["a", "b", "c"] {
+        let writer = world.start(&store, settings());
+        world.archive(&store, &writer, value);
+        world.archive_every((&store, &writer), DAY, usize::from(value == "c"));
+        stop(writer);
+    }
+    world.list_files(".000002-").iter().for_each(|path| world.bucket.replace(path, None));
+    store.lose_changes();
+    world.archive(&store, &world.start(&store, settings()), "new");
+    assert_eq!(world.restore(Target::Latest), "new");
+}
+
+#[test]
+fn the_late_head_of_a_former_leader_needs_no_choice_of_a_timeline_after_a_gap() {
+    let world = World::default();
+    let store = world.create_store();
+    stop(world.start(&store, settings()));
+    store.lose_changes();
+    store.can_snapshot.store(false, Ordering::Relaxed);
+    drop(world.start(&store, settings()));
+    let mut late = world.bucket.files();
+    late.retain(|path, _| path.contains(".000002-"));
+    assert!(!late.is_empty());
+    late.keys().for_each(|path| world.bucket.replace(path, None));
+    store.can_snapshot.store(true, Ordering::Relaxed);
+    store.lose_changes();
+    stop(world.start(&store, settings()));
+    late.into_iter().for_each(|(path, content)| world.bucket.replace(&path, Some(content)));
+    store.lose_changes();
+    world.archive(&store, &world.start(&store, settings()), "new");
+    assert_eq!(world.restore(Target::Latest), "new");
+}
