@@ -137,13 +137,9 @@ impl Resumption<'_> {
         oldest: Position,
     ) -> Vec<&'a Timeline> {
         let earlier = || all.iter().filter(|it| it.leads_to(cluster_id, oldest));
+        // A former leader's late head is not followed: it looks like the head of a set-back disk.
         let is_followed = |it: &Timeline, later: &Timeline| {
-            // A former leader's head can arrive after its successor has listed the archive.
-            let is_late_head = it.start().is_none()
-                && it.end.index < later.end.index
-                && it.end.revision <= later.head.first_revision;
             it.precedes(later)
-                || is_late_head
                 || later.lost_parent.as_ref().is_some_and(|(_, end)| *end == it.end)
                 || later.list_records_of(it).any(|seen| seen.index_max == 0)
         };
@@ -236,7 +232,9 @@ fn list_predecessors(
             _ => records.extend(own.list_records_of(other).cloned()),
         }
     }
-    records
+    // The branches of a timeline share its name, so each of them has copied its records.
+    let is_first = |(at, record): &(usize, &Predecessor)| !records[..*at].contains(record);
+    records.iter().enumerate().filter(is_first).map(|(_, record)| record.clone()).collect()
 }
 
 fn record_other_store(other: &Timeline, seen_uptime_ms: u64) -> Predecessor {

@@ -2,6 +2,7 @@
 //! repeated the first entries, or because its disk was set back to a copy.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use engram_archive::*;
 
@@ -192,4 +193,38 @@ fn a_full_volume_is_pruned_although_a_former_leader_has_passed_the_writers_folde
     world.bucket.limit_size(Some(world.bucket.bytes()));
     world.archive_every((&new, &writer), HOUR, 6);
     assert_eq!(world.restore(Target::Latest), "filler", "{:?}", writer.status().error);
+}
+
+#[test]
+fn a_copy_without_a_snapshot_does_not_prune_the_original_after_a_gap() {
+    let world = World::default();
+    let [original, copy] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&original, settings()));
+    (0..2).for_each(|_| original.lose_changes());
+    let old_writer = world.start(&original, settings());
+    world.archive(&original, &old_writer, "old");
+    stop(old_writer);
+    copy.lose_changes();
+    copy.can_snapshot.store(false, Ordering::Relaxed);
+    let writer = world.start(&copy, ArchiveSettings { bytes_max: Some(1), ..settings() });
+    (0..3).for_each(|_| copy.lose_changes());
+    copy.can_snapshot.store(true, Ordering::Relaxed);
+    world.archive_every((&copy, &writer), MINUTE, 30);
+    assert_ends(&world, &["old", "filler"]);
+}
+
+#[test]
+fn the_records_of_two_branches_do_not_multiply_at_each_gap() {
+    let world = World::default();
+    let (_, old_writer, copy) = create_copy(&world, true);
+    stop(old_writer);
+    for _ in 0..10 {
+        let writer = world.start(&copy, settings());
+        world.archive(&copy, &writer, "new");
+        stop(writer);
+        (0..3).for_each(|_| copy.lose_changes());
+    }
+    let all = world.timelines();
+    let records = Vec::from_iter(all.iter().map(|it| it.head.predecessors.len()));
+    assert!(records.iter().all(|count| *count < all.len()), "{records:?}");
 }

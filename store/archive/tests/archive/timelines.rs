@@ -430,7 +430,7 @@ fn a_gap_after_a_missing_folder_needs_no_choice_of_a_timeline() {
 }
 
 #[test]
-fn the_late_head_of_a_former_leader_needs_no_choice_of_a_timeline_after_a_gap() {
+fn the_late_head_of_a_former_leader_counts_as_another_store_after_a_gap() {
     let world = World::default();
     let store = world.create_store();
     stop(world.start(&store, settings()));
@@ -447,5 +447,7 @@ fn the_late_head_of_a_former_leader_needs_no_choice_of_a_timeline_after_a_gap() 
     late.into_iter().for_each(|(path, content)| world.bucket.replace(&path, Some(content)));
     store.lose_changes();
     world.archive(&store, &world.start(&store, settings()), "new");
-    assert_eq!(world.restore(Target::Latest), "new");
+    assert_has(world.restore(Target::Latest), "--timeline");
+    let newest = world.timelines().into_iter().max_by_key(|it| it.end.index).unwrap();
+    assert_eq!(restore(&world.open(), Some(&newest.name), Target::Latest), "new");
 }
