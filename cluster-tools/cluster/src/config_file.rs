@@ -12,8 +12,8 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, Parser as _};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use server::config::{Flag, SECRET_MASK, mask_value};
 use server::config::{Machine as _, decode_text, nearest};
-use server::config::{SECRET_MASK, mask_value};
 use system::machine::ThisMachine;
 
 use super::flags::{SettingFlags, SetupFlags};
@@ -198,12 +198,8 @@ impl GivenSettings {
         // Only a value after an equals sign can be masked, so such a list is never shown. It does
         // not stop the start if a flag replaces it.
         for key in FLAG_LISTS {
-            if values.get(key).is_some_and(|all| all.iter().any(|it| is_malformed(it))) {
-                ensure!(
-                    self.flags.contains_key(key),
-                    "{}: each entry of {key} must have the form --flag=value",
-                    path.display()
-                );
+            if let Some(fault) = values.get(key).and_then(|all| describe_malformed(key, all)) {
+                ensure!(self.flags.contains_key(key), "{}: {fault}", path.display());
                 values.remove(key);
             }
         }
@@ -266,6 +262,24 @@ impl ResolvedSettings {
         }
         parse(&values)
     }
+}
+
+/// Describes a list of flags that may have a secret in a place where it would not be masked.
+fn describe_malformed(key: &str, entries: &[String]) -> Option<String> {
+    if entries.iter().any(|it| is_malformed(it)) {
+        return Some(format!("each entry of {key} must have the form --flag=value"));
+    }
+    // YAML divides an unquoted entry at its commas. Only the store has flags that take a secret.
+    let is_divided = |pair: &&[String]| {
+        let name = name_of(&pair[1]);
+        key == "store-arg"
+            && Flag::find(name.trim_start_matches("experimental-")).is_none()
+            && !mask_value(key, &pair.join(",")).ends_with(&pair[1])
+    };
+    let secret = name_of(&entries.windows(2).find(is_divided)?[0]);
+    Some(format!(
+        "the entry after {secret} is no flag of the store; quote an entry that has a comma"
+    ))
 }
 
 /// Returns whether an entry lacks the equals sign after its name, leaves a secret to the next

@@ -59,6 +59,8 @@ pub(crate) struct ServerContext {
     pub(crate) stage: watch::Sender<StartStage>,
     /// The manifests that are not applied, each with its file and the cause.
     pub(crate) manifest_problems: watch::Sender<Vec<String>>,
+    /// The reason why the last renewal of the server's certificates has failed.
+    pub(crate) renewal_failure: watch::Sender<Option<String>>,
     pub(crate) watchdog: Watchdog,
     /// Cancelled when the server begins to stop.
     pub(crate) shutdown: CancellationToken,

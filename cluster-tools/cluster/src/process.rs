@@ -85,6 +85,7 @@ pub(crate) async fn run(
         encrypted_storage: OnceLock::new(),
         secret_stores: OnceLock::new(),
         manifest_problems: watch::Sender::default(),
+        renewal_failure: watch::Sender::default(),
         repair: watch::Sender::default(),
         stage: watch::Sender::new(StartStage::Starting),
         watchdog: Watchdog::default(),
@@ -166,7 +167,7 @@ async fn finish(
 
 /// Starts the background tasks that every server runs, before its member starts.
 fn start_tasks(context: &Arc<ServerContext>) {
-    context.spawn(keep_renewed(context.local.clone()));
+    context.spawn(keep_renewed(context.local.clone(), context.renewal_failure.clone()));
     context.spawn(encrypt_adopted_secrets(Arc::clone(context)));
     context.spawn(follow_deny_list(Arc::clone(context)));
     context.spawn(report_waiting(Arc::clone(context)));

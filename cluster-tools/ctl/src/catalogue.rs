@@ -185,7 +185,7 @@ catalogue! {
         "The message comes from the operating system; check the path, permissions and free space.";
     InUse "E-CTL-072" 1 "a data directory is in use",
         "A running member or another tool is using the directory; nothing was read or written.",
-        "Stop the member first. While it runs, query it instead: `engram ctl endpoint status`, `endpoint hashkv`, `snapshot save`.";
+        "Stop the member first. While it runs, query it instead: `engram ctl endpoint status`, `endpoint hashkv`, `engram backup save`.";
     EtcdLog "E-CTL-073" 1 "etcd's write-ahead log cannot be imported",
         "The log of etcd's data directory (member/wal) is damaged, lacks files, or does not belong to the database next to it; nothing was written.",
         "Use the data directory of another member, or a snapshot; or start etcd once on a copy of the directory: it reports the same error or repairs the log.";

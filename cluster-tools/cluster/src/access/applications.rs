@@ -74,13 +74,15 @@ impl CredentialsCommand {
         let revoked = deny_list::read(local, &store).await?;
         ensure!(
             old.as_ref().is_none_or(|it| !revoked.denies(HolderKind::Application, name, &it.user)),
-            "the revocation of {name} has not finished: first use --revoke"
+            "the revocation of {name} has not finished: first run `engram cluster revoke application \
+             {name}`"
         );
         if let Some(old) =
             old.as_ref().filter(|it| (&it.prefix, &it.read_only) != (prefix, read_only))
         {
             bail!(
-                "{name} already has {}: repeat those flags, or first use --revoke",
+                "{name} already has {}: repeat those flags, or first run `engram cluster revoke \
+                 application {name}`",
                 old.describe_access()
             );
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use credentials::Certificate;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::clock::{format_time, now_s};
@@ -20,8 +21,12 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(3600);
 /// How long before its expiry a CA causes a warning.
 const CA_WARNING_S: i64 = 365 * 24 * 3600;
 
-/// Renews the server's certificates when they are due, until the future is dropped.
-pub(crate) async fn keep_renewed(local: LocalServer) -> Result<()> {
+/// Renews the server's certificates when they are due, until the future is dropped. `failure` gets
+/// the outcome of each attempt.
+pub(crate) async fn keep_renewed(
+    local: LocalServer,
+    failure: watch::Sender<Option<String>>,
+) -> Result<()> {
     let (mut fresh_during, mut warn_at, mut has_reported) = (None, Instant::now(), false);
     loop {
         if Instant::now() >= warn_at {
@@ -37,7 +42,9 @@ pub(crate) async fn keep_renewed(local: LocalServer) -> Result<()> {
             continue;
         }
         let (folder, names) = (local.folder.0.clone(), local.names());
-        match tokio::task::spawn_blocking(move || write_pki(&folder, &names)).await? {
+        let written = tokio::task::spawn_blocking(move || write_pki(&folder, &names)).await?;
+        failure.send_replace(written.as_ref().err().map(|error| format!("{error:#}")));
+        match written {
             Ok(period) => {
                 let next_renewal = format_time(period.end);
                 tracing::info!(next_renewal, "the server's certificates are up to date");

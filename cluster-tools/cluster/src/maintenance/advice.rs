@@ -39,6 +39,7 @@ pub(super) fn add_problems(
     let reports = survey.voters().filter_map(Contact::report);
     findings.fail("store", reports.flat_map(|it| &it.store_problems).cloned());
     findings.fail("startup", survey.setting_problems().cloned());
+    findings.fail("backup", survey.backup_problems().cloned());
     findings
         .fail("servers", survey.contacts.iter().filter_map(|it| it.describe_stray(&survey.roster)));
 }
@@ -73,9 +74,10 @@ fn describe_server(
              run `engram cluster run`."
         ),
         (_, "down", Some(url)) => format!(
-            "{name} is down: {cause}. If it is gone for good, run `engram cluster remove {name}`, or \
-             on a new machine `engram cluster join {url} --replace {name} --token TOKEN`, with \
-             the token that `engram cluster token server` prints here."
+            "{name} is down: {cause}. Start it, or repair the network to it. If it is gone for good, \
+             run `engram cluster remove {name}`, or on a new machine `engram cluster join {url} \
+             --replace {name} --token TOKEN`, with the token that `engram cluster token server` \
+             prints here."
         ),
         (_, "down", None) => format!("{name} is down: {cause}."),
         (_, "unknown", _) if !contact.has_survived() => format!("{name} cannot serve: {cause}."),
@@ -109,10 +111,14 @@ fn describe_lost_quorum(survey: &Survey) -> String {
         Some((_, best)) => format!(
             "run `engram cluster recover` on {best}, which has the newest log of the running servers"
         ),
-        None => "use `engram cluster recover` or `engram backup restore --cluster`".to_owned(),
+        None => {
+            "use `engram cluster recover` or `engram backup restore --cluster SOURCE`".to_owned()
+        }
     };
     format!(
-        "A quorum needs {} more of {down}. Starting them loses nothing. If they are gone for good, {repair}.",
+        "A quorum needs {} more of {down}. Starting them loses nothing. If they run, repair the \
+         network to them, and change nothing else, because they may have a quorum. If they are \
+         gone for good, {repair}.",
         needed - running
     )
 }
@@ -139,6 +145,12 @@ pub(super) fn add_warnings(local: &LocalServer, survey: &Survey, findings: &mut 
                 format!("The clock of {name} differs from this machine's by {clock_skew_s} s.");
             findings.warn("clocks", [text]);
         }
+    }
+    let versions = survey.voters().filter_map(Contact::report).map(|it| it.version.as_str());
+    let versions = Vec::from_iter(BTreeSet::from_iter(versions));
+    if versions.len() > 1 {
+        let text = format!("The servers run {}: finish the upgrade.", versions.join(" and "));
+        findings.warn("versions", [text]);
     }
     if !survey.roster.contains(&local.state.server) {
         let text = "This machine is no longer a server. `engram cluster join` adds it again.";

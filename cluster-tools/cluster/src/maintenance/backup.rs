@@ -154,11 +154,11 @@ impl Manifest {
         let (offset, length) = match (bbolt::check_trailer(&file), find_manifest(&file)) {
             (Ok(()), Some(found)) => found,
             (Ok(()), None) => {
-                bail!("it is a snapshot without keys, not from `engram cluster backup`")
+                bail!("it is a snapshot without keys, not a backup of a cluster")
             }
             (Err(BboltError::Io(error)), _) => bail!(error),
             (Err(_), Some(_)) => bail!("it is damaged: its checksum does not match"),
-            (Err(_), None) => bail!("it is cut off, or does not come from `engram cluster backup`"),
+            (Err(_), None) => bail!("it is cut off, or is not a backup of a cluster"),
         };
         let mut bytes = vec![0; usize::try_from(length)?];
         file.read_exact_at(&mut bytes, offset)?;

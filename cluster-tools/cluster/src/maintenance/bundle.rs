@@ -1,4 +1,4 @@
-//! Adds the local server's settings, metrics and log to the bundle of `engram ctl --local doctor`.
+//! Adds the local server's settings, metrics and log to the bundle of `engram doctor --local`.
 //!
 //! Invariant: of the texts in a log entry, only those in [`LOG_FIELDS`] are included, because an
 //! error or a request can quote a stored value.
@@ -31,6 +31,10 @@ pub(super) async fn add_local_details(local: &LocalServer, details: &mut Value) 
     // A secret is recognized by the name of its flag, and a rejected name may be misspelt.
     if !matches!(find_mistake(&local.folder, None).await, Ok(None)) {
         settings.iter_mut().for_each(|rows| rows.retain(|it| !FLAG_LISTS.contains(&&*it.name)));
+    }
+    // The query of a URL may have a key, which no name reveals.
+    for row in settings.iter_mut().flatten() {
+        row.value.truncate(row.value.find('?').map_or(usize::MAX, |at| at + 1));
     }
     details["settings"] = json!(settings);
     details["log"] = json!(read_log(local).await.as_deref().map(select_entries));

@@ -78,10 +78,17 @@ impl ClusterStatus {
         let ready_voters = servers.iter().filter(|it| it.is_voter() && it.is_ready()).count();
         findings.pass("servers", format!("{ready_voters} of {voters} servers are ready"));
         advice::add_warnings(local, survey, &mut findings);
-        findings.0.extend(store.0);
+        // The servers' own findings on backups have the cause, which the store's metrics lack.
+        let has_backup_finding = findings.has("backup");
+        findings
+            .0
+            .extend(store.0.into_iter().filter(|it| it.check != "backup" || !has_backup_finding));
         findings.localize(local, survey);
         let (upgrade_next, text) = match findings.has("startup") {
             true => (None, "Fix the settings before you restart a server.".to_owned()),
+            false if survey.backup_problems().next().is_some() => {
+                (None, "Repair the backup before you upgrade a server.".to_owned())
+            }
             false => advice::plan_upgrade(&servers, kubernetes.controllers_leader.as_deref()),
         };
         let mut advice = findings.list_advice();
@@ -110,7 +117,7 @@ async fn check_settings(local: &LocalServer, survey: &Survey, findings: &mut Fin
         let checking = async {
             let report = report?;
             findings.warn("settings", report.describe_warnings(&server.name));
-            all.push((server, report.running));
+            all.push((server, report.shared_in_use().clone()));
             match report.is_edited {
                 true => local.call(server.api_address(), trial::CHECK_CALL, &()).await,
                 false => Ok(None::<String>),
@@ -135,7 +142,8 @@ async fn check_settings(local: &LocalServer, survey: &Survey, findings: &mut Fin
     let mut differences = describe_differences(&all);
     let advice = format!(
         "If the settings of {} are right, run `engram cluster settings apply` here. Otherwise, use \
-         that command on another server. Only its flag --unset removes a tls-san.",
+         that command on another server. Its flag --recorded returns to the last common settings, \
+         and only --unset removes a tls-san.",
         local.state.server.name
     );
     differences.extend((!differences.is_empty()).then_some(advice));

@@ -1,4 +1,4 @@
-//! The list of findings that `status`, `engram ctl --local doctor` and the console share.
+//! The list of findings that `status`, `engram doctor --local` and the console share.
 
 use proto::admin::Finding;
 
@@ -8,8 +8,8 @@ use crate::folder_flag::{add_folders, quote};
 
 /// The store's checks that the checks of the servers replace, because their advice would bypass
 /// `engram cluster`.
-const REPLACED_CHECKS: [&str; 8] =
-    ["backup", "certificates", "clocks", "leader", "learners", "members", "quorum", "versions"];
+const REPLACED_CHECKS: [&str; 7] =
+    ["certificates", "clocks", "leader", "learners", "members", "quorum", "versions"];
 
 #[derive(Default)]
 pub(super) struct Findings(pub(super) Vec<Finding>);

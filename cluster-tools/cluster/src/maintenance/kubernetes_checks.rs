@@ -93,8 +93,9 @@ async fn check_nodes(
     let (mut ready, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|it| it.ready);
     let warnings = others.iter().take(NODES_NAMED_MAX).map(|NodeStatus { name, .. }| {
         format!(
-            "The node {name} is not ready: see `kubectl describe node {name}`. If it is gone for \
-             good, run `kubectl delete node {name}`."
+            "The node {name} is not ready: see `kubectl describe node {name}`. If it is silent, \
+             start it, or repair the network to it. If it is gone for good, \
+             run `kubectl delete node {name}`."
         )
     });
     findings.warn("nodes", warnings);

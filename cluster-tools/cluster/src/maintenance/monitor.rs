@@ -43,7 +43,7 @@ async fn follow_folder(context: Arc<ServerContext>) -> Result<()> {
         sleep(LOCAL_INTERVAL).await;
     }
     signals::mark_restarting();
-    bail!(RestartRequested(folder.clone(), "for `engram cluster recover` or `restore`"))
+    bail!(RestartRequested(folder.clone(), "for a recovery or a restore"))
 }
 
 /// Brings the copy of the roster up to date, and returns whether that succeeded.

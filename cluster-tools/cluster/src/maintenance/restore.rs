@@ -40,7 +40,7 @@ const INHERITED: [&str; 10] = [
 
 #[derive(Args)]
 pub(crate) struct RestoreCommand {
-    /// An archive (a folder, or s3://BUCKET/PREFIX), or a file that `engram cluster backup` wrote
+    /// An archive (a folder, or s3://BUCKET/PREFIX), or a file that `engram backup save` wrote
     source: std::path::PathBuf,
     #[command(flatten)]
     point: PointFlags,

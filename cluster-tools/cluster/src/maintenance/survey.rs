@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use crate::context::{ServerContext, StartStage};
 use crate::folder::{LocalServer, ServerState};
+use crate::folder_flag::quote;
 use crate::management::{CONNECT_TIMEOUT, CallError};
 use crate::roster::{Roster, RosterEntry};
 use crate::settings::ServerRecord;
@@ -33,12 +34,15 @@ pub(crate) struct ServerReport {
     pub(super) now_s: i64,
     pub(super) is_ready: bool,
     pub(super) certificate_expiry_s: Option<i64>,
-    /// Unfinished rotations, and CAs that expire soon.
+    /// Unfinished rotations, CAs that expire soon, and a failing renewal.
     pub(super) key_warnings: Vec<String>,
     pub(super) manifest_problems: Vec<String>,
     /// Mistakes in the settings, despite which the server runs.
     #[serde(default)]
     pub(super) setting_problems: Vec<String>,
+    /// Archives that are far behind, or cannot be restored.
+    #[serde(default)]
+    pub(super) backup_problems: Vec<String>,
     #[serde(default)]
     pub(super) backup_warnings: Vec<String>,
     /// The reason why the controllers or the scheduler make no progress.
@@ -70,7 +74,11 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
     let member = context.member.get().context("it is still opening its data")?;
     let (folder, leadership) = (&context.local.folder.0, member.leadership());
     let last = member.consensus().last_log_id().max(member.reader().applied());
-    let keyring = keys::Keyring::load(folder);
+    let mut key_warnings = keys::Keyring::load(folder)
+        .map_or_else(|it| vec![format!("{it:#}")], |it| it.describe_warnings());
+    key_warnings.extend(context.renewal_failure.borrow().as_ref().map(|cause| {
+        format!("{} cannot renew its certificates: {cause}", context.local.state.server.name)
+    }));
     Ok(ServerReport {
         id: context.local.state.server.id.clone(),
         version: ENGRAM_VERSION.to_owned(),
@@ -78,11 +86,11 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         now_s: jiff::Timestamp::now().as_second(),
         is_ready: context.has_reached(StartStage::Ready) && !context.shutdown.is_cancelled(),
         certificate_expiry_s: access::certificate_expiry_s(folder),
-        key_warnings: keyring
-            .map_or_else(|it| vec![format!("{it:#}")], |it| it.describe_warnings()),
+        key_warnings,
         manifest_problems: context.manifest_problems.borrow().clone(),
         roster: Roster::read(member, Roster::load(&context.local.folder).as_ref())?,
         setting_problems: list_setting_problems(context, member),
+        backup_problems: list_backup_problems(&context.local.state.server, member),
         backup_warnings: member.archivers().iter().filter_map(describe_backup_warning).collect(),
         controllers_stall: context.watchdog.stall(),
         watch_faults: describe_faults(context.watchdog.health().watch_faults().into_iter()),
@@ -108,6 +116,11 @@ fn list_setting_problems(context: &ServerContext, member: &Member) -> Vec<String
         let text = "Every client of the store can change all keys: run `engram ctl auth enable`.";
         problems.push(text.to_owned());
     }
+    problems
+}
+
+fn list_backup_problems(server: &ServerRecord, member: &Member) -> Vec<String> {
+    let mut problems = Vec::new();
     for archiver in member.archivers() {
         let (status, url) = (archiver.status(), &archiver.settings().url);
         if status.head.rehearsal_failed {
@@ -137,7 +150,8 @@ fn describe_backup_warning(archiver: &archive::Archiver) -> Option<String> {
         return status.error;
     }
     let problem = if status.head.damaged_files > 0 {
-        "has damaged files: `engram backup verify` names them"
+        let source = quote(&settings.url.to_string());
+        &format!("has damaged files: `engram backup verify {source}` names them")
     } else if status.lacks_keys {
         "lacks the cluster's keys: set --backup-public-key"
     } else if status.is_shortened() && !settings.is_local {
@@ -305,6 +319,10 @@ impl Survey {
 
     pub(super) fn setting_problems(&self) -> impl Iterator<Item = &String> {
         self.voters().filter_map(Contact::report).flat_map(|it| &it.setting_problems)
+    }
+
+    pub(super) fn backup_problems(&self) -> impl Iterator<Item = &String> {
+        self.voters().filter_map(Contact::report).flat_map(|it| &it.backup_problems)
     }
 
     /// Returns the servers that serve clients, with the leader first.

@@ -12,7 +12,7 @@ use crate::shared_settings::{FLAG_LISTS, FlagValues, list_values, name_of, split
 #[derive(Serialize)]
 pub(crate) struct SettingRow {
     pub(crate) name: String,
-    pub(super) value: String,
+    pub(crate) value: String,
     pub(super) origin: &'static str,
     pub(super) shared: bool,
 }

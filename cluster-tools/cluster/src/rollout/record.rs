@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::report::collect_reports;
@@ -56,25 +56,26 @@ pub(crate) async fn find_agreed(context: &ServerContext) -> Result<Option<Shared
 /// Returns the settings for a joining server: those on which the running voters agree, since a dead
 /// voter keeps the record from changing. Otherwise they are those of the running voter that is
 /// closest to the record, because a mix of several servers' values may be invalid or less strict.
+/// If a server has reloaded one of their files, the joiner gets the new content.
 pub(crate) async fn select_for_joiner(context: &ServerContext) -> Result<SharedSettings> {
     let store = context.store()?;
-    let running = context.settings.running.shared();
-    update(&context.local, &store, &running).await?;
+    update(&context.local, &store, &context.settings.running.shared()).await?;
     let voters = list_voters(&store).await?.unwrap_or_default();
-    let mut live = Vec::new();
-    for (server, report) in voters.iter().zip(collect_reports(&context.local, &voters).await) {
-        let Ok(report) = report else { continue };
-        // The joiner must not get a policy, a CA or a token that a server has replaced.
-        let in_use = report.in_use.as_ref().map_or(&report.running, |it| &it.shared);
-        if let Some(name) = in_use.list_differences(&report.running).first() {
-            bail!(
-                "a file of {name} has been edited or renewed on {0} since its start: remove any \
-                 dead server, and run `engram cluster settings apply` on {0}",
-                server.name
-            );
-        }
-        live.extend(report.is_settled.then_some(report.running));
-    }
+    let reports = voters.iter().zip(collect_reports(&context.local, &voters).await);
+    let reports = Vec::from_iter(reports.filter_map(|(server, it)| Some((server, it.ok()?))));
+    let live = reports.iter().filter(|it| it.1.is_settled).map(|it| it.1.running.clone());
+    let chosen = select_started(context, live.collect()).await?;
+    let servers =
+        reports.iter().map(|(server, it)| (&*server.name, &it.running, it.shared_in_use()));
+    follow_reloads(chosen, servers)
+}
+
+/// Selects among the settings with which the `live` servers have started.
+async fn select_started(
+    context: &ServerContext,
+    mut live: Vec<SharedSettings>,
+) -> Result<SharedSettings> {
+    let running = context.settings.running.shared();
     let is_changing = context.settings.changing.try_lock().is_err();
     ensure!(!live.is_empty() || !is_changing, "the server is trying new settings");
     live.sort_by_key(|it| *it != running);
@@ -89,6 +90,29 @@ pub(crate) async fn select_for_joiner(context: &ServerContext) -> Result<SharedS
         !name.starts_with("tls-san=") || has_name(&recorded) || live.iter().all(has_name)
     });
     Ok(chosen)
+}
+
+/// Replaces the files that a server has reloaded, so that no joiner gets a removed token or CA.
+/// Each server has its name, the settings of its start, and those in use.
+fn follow_reloads<'a>(
+    started: SharedSettings,
+    servers: impl Iterator<Item = (&'a str, &'a SharedSettings, &'a SharedSettings)>,
+) -> Result<SharedSettings> {
+    let mut reloaded = SharedSettings::default();
+    for (server, running, in_use) in servers {
+        for (name, new) in &in_use.0 {
+            let old = running.0.get(name);
+            if old == Some(new) || old != started.0.get(name) {
+                continue;
+            }
+            ensure!(
+                reloaded.0.insert(name.clone(), new.clone()).is_none_or(|other| other == *new),
+                "{server} and another server have reloaded different files for {name}: make them \
+                 equal"
+            );
+        }
+    }
+    Ok(started.overlay(reloaded))
 }
 
 /// Records the settings on which all voters agree, unless `candidate` is recorded already.
@@ -151,5 +175,30 @@ pub(crate) async fn maintain(context: Arc<ServerContext>) -> Result<()> {
             tracing::info!(error = format!("{error:#}"), "cannot record the settings yet");
         }
         tokio::time::sleep(UPDATE_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_value(value: &str) -> SharedSettings {
+        SharedSettings::capture(&[("store-arg".to_owned(), vec![format!("a={value}")])].into())
+    }
+
+    fn select(started: &str, servers: &[[&str; 2]]) -> Result<SharedSettings> {
+        let all = Vec::from_iter(servers.iter().map(|it| it.map(with_value)));
+        follow_reloads(with_value(started), all.iter().map(|[old, new]| ("s1", old, new)))
+    }
+
+    #[test]
+    fn a_reload_replaces_only_the_content_with_which_that_server_started() {
+        assert_eq!(select("a", &[["a", "a"], ["a", "b"], ["a", "b"]]).unwrap(), with_value("b"));
+        assert_eq!(select("a", &[["a", "a"], ["other", "b"]]).unwrap(), with_value("a"));
+    }
+
+    #[test]
+    fn no_winner_is_chosen_among_different_reloads() {
+        assert!(select("a", &[["a", "b"], ["a", "c"]]).is_err());
     }
 }

@@ -61,7 +61,9 @@ impl SettingsReport {
             pending: pending.map(|it| it.shared()).map_err(|error| format!("{error:#}")),
             failure: failure.ok().or(settings.failure.get().cloned()),
             stored_bytes: context.member.get().map_or(0, |it| it.reader().sizes().in_use_bytes),
-            ignored: block_in_place(|| describe_ignored(&local.state)),
+            ignored: block_in_place(|| {
+                [describe_ignored(&local.state), describe_edited_copies(context)].concat()
+            }),
         }
     }
 
@@ -72,6 +74,11 @@ impl SettingsReport {
             (report.server_id == server.id).then_some(report).context("it has been replaced")
         };
         fetching.await.with_context(|| format!("cannot read the settings of {}", server.name))
+    }
+
+    /// Returns the shared settings, with the files that the server has reloaded.
+    pub(crate) fn shared_in_use(&self) -> &SharedSettings {
+        self.in_use.as_ref().map_or(&self.running, |it| &it.shared)
     }
 
     /// Rejects a target that would cancel an edit on this server, such as a removed token.
@@ -114,6 +121,18 @@ impl SettingsReport {
         warnings.extend(incomplete.map(|error| format!("On {name}, {error}.")));
         warnings
     }
+}
+
+fn describe_edited_copies(ServerContext { local, settings, .. }: &ServerContext) -> Vec<String> {
+    let edited = settings.running.received.list_edited_copies(&local.folder.pki().policy_files());
+    let describe = |original| {
+        format!(
+            "The copy of {original} on {} has been edited, and its next start undoes that. Edit the \
+             original instead, and run `engram cluster settings apply` where it is.",
+            local.state.server.name
+        )
+    };
+    edited.into_iter().map(describe).collect()
 }
 
 /// Returns the store's quota in bytes, or `None` if it is turned off or invalid.

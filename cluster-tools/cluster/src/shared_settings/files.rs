@@ -105,19 +105,32 @@ impl PolicyFiles {
     }
 
     pub(super) fn write(&self, name: &str, folder: &Path) -> Result<()> {
+        for (path, bytes) in self.list_outdated_copies(name, folder)? {
+            let copy = PathBuf::from(self.locate(path, folder));
+            durable::make_folder(folder)
+                .and_then(|()| durable::replace_with_mode(&copy, &bytes, 0o600))
+                .with_context(|| format!("cannot write {}", copy.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the original path and the right content of each copy that is missing or differs.
+    pub(super) fn list_outdated_copies(
+        &self,
+        name: &str,
+        folder: &Path,
+    ) -> Result<Vec<(&str, Vec<u8>)>> {
+        let mut outdated = Vec::new();
         for (path, file) in &self.0 {
             let PolicyFile::Base64(content) = file else { continue };
             let bytes = STANDARD.decode(content)?;
             let redirected = map_document(name, path, &bytes, |named| self.locate(&named, folder));
             let bytes = redirected.unwrap_or(bytes);
-            let copy = PathBuf::from(self.locate(path, folder));
-            if !std::fs::read(&copy).is_ok_and(|old| old == bytes) {
-                durable::make_folder(folder)
-                    .and_then(|()| durable::replace_with_mode(&copy, &bytes, 0o600))
-                    .with_context(|| format!("cannot write {}", copy.display()))?;
+            if !std::fs::read(self.locate(path, folder)).is_ok_and(|old| old == bytes) {
+                outdated.push((path.as_str(), bytes));
             }
         }
-        Ok(())
+        Ok(outdated)
     }
 
     fn locate(&self, path: &str, folder: &Path) -> String {

@@ -114,6 +114,15 @@ impl SharedSettings {
         self.0.iter().try_for_each(|(name, it)| it.files.write(name, &copies.join(it.digest())))
     }
 
+    /// Returns the original paths of the files whose copies have changed since they were written.
+    pub(crate) fn list_edited_copies(&self, copies: &Path) -> Vec<&str> {
+        // These copies were written, so their contents can be decoded.
+        let all = self.0.iter().filter_map(|(name, it)| {
+            it.files.list_outdated_copies(name, &copies.join(it.digest())).ok()
+        });
+        all.flatten().map(|(path, _)| path).collect()
+    }
+
     /// Removes the copies that belong to other settings.
     pub(crate) fn remove_other_files(&self, copies: &Path) {
         let used = Vec::from_iter(self.0.values().map(|it| copies.join(it.digest())));

@@ -61,8 +61,8 @@ pub fn reject_as_backup(path: &Path) -> Result<(), ToolError> {
     }
     Err(ToolError::Damaged(format!(
         "{} is not a backup: it is the placeholder that an Engram member keeps at member/snap/db, \
-         and holds no data. To take a backup, run `etcdctl snapshot save FILE` or `engram ctl \
-         snapshot save FILE` while the member runs",
+         and holds no data. To take a backup, run `etcdctl snapshot save FILE` or `engram \
+         backup save FILE` while the member runs",
         path.display()
     )))
 }

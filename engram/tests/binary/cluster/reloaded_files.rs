@@ -1,6 +1,7 @@
 //! Tests that joins and backups get the files that a server uses, whatever is on its disk.
 
 use std::fs;
+use std::path::PathBuf;
 
 use super::rig::TestServer;
 use crate::support::*;
@@ -29,32 +30,54 @@ async fn edit_policy(server: &TestServer, text: &str, message: &str) {
     wait_until(message, async || count() > before).await;
 }
 
+/// Returns the path of a server's copy of its only policy file.
+fn find_copy(server: &TestServer) -> PathBuf {
+    let first_in = |folder| fs::read_dir(folder).expect("listed").flatten().next().expect("a copy");
+    first_in(first_in(server.folder().join("pki/settings")).path()).path()
+}
+
 /// Restores a source on another machine, and returns that server's copy of its only policy file.
 async fn restore_file(source: &str) -> Vec<u8> {
     let mut restored = TestServer::new("s2");
     restored.start(&format!("restore {source} --yes {}", restored.flags())).await;
-    let first_in = |folder| fs::read_dir(folder).expect("listed").flatten().next().expect("a copy");
-    fs::read(first_in(first_in(restored.folder().join("pki/settings")).path()).path())
-        .expect("read")
+    fs::read(find_copy(&restored)).expect("read")
+}
+
+async fn join(first: &TestServer) -> TestServer {
+    let mut second = TestServer::new("s2");
+    second.start(&format!("{} {}", first.invite().await, second.flags())).await;
+    second
 }
 
 #[tokio::test]
-async fn join_waits_while_a_server_has_reloaded_an_edited_policy() {
+async fn joiner_gets_the_policy_that_a_server_has_reloaded() {
     let first = start_with_policy("authorization", &policy("first")).await;
     edit_policy(&first, &policy("second"), RELOADED).await;
     // The server keeps the second policy without its file.
     fs::remove_file(first.folder().with_file_name("policy.yaml")).unwrap();
-    let mut second = TestServer::new("s2");
-    second.spawn(&format!("{} {} --wait=5m", first.invite().await, second.flags()));
-    let reason = "authorization-config has been edited or renewed on s1";
-    wait_until("the reason", async || second.read("stderr").contains(reason)).await;
-    assert_eq!(first.count_members().await, (1, 0));
-    first.write("policy.yaml", &policy("first"));
-    second.wait_until_ready().await;
+    let second = join(&first).await;
+    assert_eq!(fs::read_to_string(find_copy(&second)).unwrap(), policy("second"));
+    let advice = second.advice().await;
+    assert!(!advice.contains("differs"), "{advice}");
 }
 
 #[tokio::test]
-async fn join_waits_while_a_server_has_reloaded_the_kubeconfig_of_a_webhook() {
+async fn status_names_a_reloaded_policy_and_an_edited_copy() {
+    let first = start_with_policy("authorization", &policy("first")).await;
+    let second = join(&first).await;
+    let copy = find_copy(&second);
+    let advises = async |text: &str| {
+        wait_until(text, async || second.advice().await.contains(text)).await;
+    };
+    edit_policy(&first, &policy("second"), RELOADED).await;
+    advises("authorization-config differs").await;
+    assert!(!second.advice().await.contains("The copy of"));
+    fs::write(copy, policy("second")).unwrap();
+    advises("policy.yaml on s2 has been edited, and its next start undoes that").await;
+}
+
+#[tokio::test]
+async fn joiner_gets_the_reloaded_kubeconfig_of_a_webhook() {
     let port = free_ports();
     let with = |token: &str| {
         format!(
@@ -69,11 +92,7 @@ async fn join_waits_while_a_server_has_reloaded_the_kubeconfig_of_a_webhook() {
         ("authentication-token-webhook-config-file", first.write("policy.yaml", &with("old")));
     first.start(&format!("init --apiserver-arg={name}={path} {}", first.flags())).await;
     edit_policy(&first, &with("new"), RELOADED).await;
-    let mut second = TestServer::new("s2");
-    second.spawn(&format!("{} {} --wait=5m", first.invite().await, second.flags()));
-    let reason = format!("{name} has been edited or renewed on s1");
-    wait_until("the reason", async || second.read("stderr").contains(&reason)).await;
-    assert_eq!(first.count_members().await, (1, 0));
+    assert_eq!(fs::read_to_string(find_copy(&join(&first).await)).unwrap(), with("new"));
 }
 
 #[tokio::test]

@@ -81,7 +81,7 @@ impl ArchiveUrl {
         let store = match self {
             Self::Folder(path) if path.is_file() => {
                 Err("an archive is a folder, but this is a file; for a snapshot, \
-                use `engram util snapshot`"
+                use `engram backup`"
                     .into())
             }
             Self::Folder(path) if !path.is_dir() => Err("there is no such folder".into()),

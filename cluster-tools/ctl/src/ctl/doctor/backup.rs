@@ -106,11 +106,10 @@ impl<'a> ArchiveSample<'a> {
     fn check_contents(&self) -> Option<Finding> {
         let (retained_s, is_local) =
             (self.read("engram_backup_retained_seconds")?, self.kind == "local");
+        let source = self.find_url().unwrap_or("SOURCE").replace('\'', r"'\''");
+        let verify = format!("`engram backup verify '{source}'` names them and the intact periods");
         let (problem, next_step) = if self.is_set("engram_backup_damaged_files") {
-            (
-                "has missing or damaged files".to_owned(),
-                "`engram backup verify` names them and the intact periods",
-            )
+            ("has missing or damaged files".to_owned(), verify.as_str())
         } else if self.is_set("engram_backup_lacks_keys") {
             (
                 "lacks the cluster's keys, so it cannot restore the cluster alone".to_owned(),

@@ -50,6 +50,12 @@ pub(crate) struct Doctor {
 }
 
 pub(crate) async fn run(global: &Global, doctor: Doctor) -> Result<(), ToolError> {
+    // The findings quote the endpoints.
+    let has_credentials = |it: &String| it.contains('@') && !it.starts_with("unix");
+    if doctor.bundle.is_some() && global.endpoints.iter().any(has_credentials) {
+        let text = "an endpoint cannot contain a user or a password; use --user";
+        return Err(ToolError::Usage(text.to_owned()));
+    }
     let mut with_short_timeout = global.clone();
     with_short_timeout.command_timeout = global.command_timeout.min(REQUEST_TIMEOUT);
     with_short_timeout.dialing.request_timeout = Some(with_short_timeout.command_timeout);

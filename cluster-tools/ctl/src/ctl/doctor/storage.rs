@@ -261,7 +261,8 @@ pub(super) fn check_hashes(examination: &Examination) -> Finding {
         let each: Vec<_> = found.iter().map(|(name, it)| format!("{name} {}", it.hash)).collect();
         let text = format!("members differ at revision {revision}: {}", each.join(", "));
         Finding::bad("hashes", text).with_next_step(
-            "engram backup save FILE from each, then `member replace` the one that differs",
+            "run `engram backup save --endpoints URL FILE` for each, then `member replace` the one \
+             that differs",
         )
     });
     Finding::worst("hashes", parts, format!("{} members agree at revision {revision}", found.len()))

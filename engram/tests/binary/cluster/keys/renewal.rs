@@ -70,6 +70,21 @@ async fn servers_recover_from_a_pause_that_outlasts_their_certificates() {
 }
 
 #[tokio::test]
+async fn status_reports_a_renewal_for_as_long_as_it_fails() {
+    let [first, second] = start_cluster("--store-only --certificate-lifetime=30s").await;
+    // This file is written last, so the server's own certificates stay valid.
+    let path = second.folder().join("pki/store-admin.pem");
+    wait_until("a folder in its place", async || {
+        std::fs::remove_file(&path).and_then(|()| std::fs::create_dir(&path)).is_ok()
+    })
+    .await;
+    let finding = "s2 cannot renew its certificates";
+    wait_until(finding, async || first.advice().await.contains(finding)).await;
+    std::fs::remove_dir(&path).unwrap();
+    wait_until("the renewal", async || !first.advice().await.contains(finding)).await;
+}
+
+#[tokio::test]
 async fn a_certificate_from_a_clock_that_was_ahead_is_replaced() {
     let [server] = start_cluster("--store-only").await;
     let (keyring, file) = (read_keyring(&server), "cluster/pki/store-admin.pem");

@@ -48,9 +48,12 @@ async fn advice_for_a_stopped_server_a_dead_server_and_a_lost_quorum_works_as_pr
     let save = "engram ctl --local=cluster snapshot save saved";
     assert_eq!(run_combined(&mut shell(&first, save)).await.0, 0);
     third.kill().await;
+    assert_status_shows(&first, &["Start it, or repair the network to it"]).await;
     follow(&first, "remove").await;
     wait_for_status(&first, 0, 2).await;
     second.kill().await;
+    find_command(&first, "recover").await;
+    assert_status_shows(&first, &["If they run, repair the network to them"]).await;
     follow(&first, "recover").await;
     wait_for_status(&first, 0, 1).await;
 }
@@ -210,10 +213,52 @@ async fn status_and_bundle_have_no_secret_from_an_ignored_or_divided_entry() {
     let advice = server.advice().await;
     assert!(advice.contains("ignores controllers-arg") && !advice.contains("HIDDEN"), "{advice}");
     // YAML divides this password at its comma.
-    server.write("c.yaml", "store-arg: [discovery-password=abc,HIDDEN]");
-    run_combined(&mut shell(&server, "engram ctl --local=cluster doctor --bundle report")).await;
+    for entry in ["discovery-password=abc,HIDDEN", "follow-user=root:abc,HIDDEN=,v"] {
+        server.write("c.yaml", &format!("store-arg: [{entry}]"));
+        let doctor = "rm -f report; engram doctor --local=cluster --bundle report";
+        let (_, doctor) = run_combined(&mut shell(&server, doctor)).await;
+        for text in [doctor, server.advice().await, server.run("settings").await.1] {
+            assert!(text.contains("has a comma") && !text.contains("HIDDEN"), "{text}");
+        }
+        let bundle = server.read("report");
+        assert!(bundle.contains("startup") && !bundle.contains("HIDDEN"));
+    }
+    server.write("c.yaml", "store-arg: [discovery-password=abc,max-txn-ops=700]");
+    assert!(server.ok("settings").await.contains("max-txn-ops=700"));
+}
+
+#[tokio::test]
+async fn bundle_has_no_secret_from_an_endpoint_or_from_the_query_of_a_url() {
+    let address = format!("127.0.0.1:{}", free_ports());
+    let flag = format!("--store-arg=distributed-tracing-address={address}/a?key=HIDDEN");
+    let [server] = start_cluster(&format!("--store-only {flag}")).await;
+    run_combined(&mut shell(&server, "engram doctor --local=cluster --bundle report")).await;
     let bundle = server.read("report");
-    assert!(bundle.contains("startup") && !bundle.contains("HIDDEN"));
+    assert!(bundle.contains(&format!("{address}/a?")) && !bundle.contains("HIDDEN"));
+    let line = format!("engram doctor --endpoints http://root:HIDDEN@{address} --bundle other");
+    let (_, text) = run_combined(&mut shell(&server, &line)).await;
+    assert!(text.contains("use --user") && server.read("other").is_empty(), "{text}");
+}
+
+#[tokio::test]
+async fn doctor_confirms_a_working_backup_and_reports_a_broken_one_as_a_backup() {
+    let doctor = async |server: &TestServer, start: &str, text: &str| {
+        wait_until(start, async || {
+            let line = "engram doctor --local=cluster -o simple";
+            let (_, all) = run_combined(&mut shell(server, line)).await;
+            assert!(!all.contains("\tstartup\t"), "{all}");
+            all.lines().any(|line| line.starts_with(start) && line.contains(text))
+        })
+        .await;
+    };
+    let [server] = start_cluster("--store-only").await;
+    doctor(&server, "ok\tbackup", "only on the members' own disks").await;
+    let archive = server.folder().join("archive");
+    std::fs::rename(&archive, archive.with_file_name("moved")).unwrap();
+    std::fs::write(&archive, "").unwrap();
+    server.ctl("put a 1").await;
+    doctor(&server, "bad\tbackup", "The backup of s1 lacks the last").await;
+    assert!(wait_for_status(&server, 3, 1).await["upgrade_next"].is_null());
 }
 
 #[tokio::test]
