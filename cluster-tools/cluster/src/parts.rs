@@ -73,6 +73,7 @@ impl ServerParts {
         state.certificate_lifetime_s = flags.certificate_lifetime.map(|it| it.as_secs());
         discard_privileged_kubelet_client(&local.folder.0)?;
         write_pki(&local.folder.0, &local.names())?;
+        settings.received.reset_files(&local.folder.pki().policy_files())?;
         Self::configure(local, settings)
     }
 

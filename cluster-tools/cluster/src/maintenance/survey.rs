@@ -37,7 +37,8 @@ pub(crate) struct ServerReport {
     /// Unfinished rotations, CAs that expire soon, and a failing renewal.
     pub(super) key_warnings: Vec<String>,
     pub(super) manifest_problems: Vec<String>,
-    /// Mistakes in the settings, despite which the server runs.
+    /// Mistakes in the settings, despite which the server runs. Compat: they include the
+    /// `backup_problems`, because `status` of 0.3.0 reads only this list.
     #[serde(default)]
     pub(super) setting_problems: Vec<String>,
     /// Archives that are far behind, or cannot be restored.
@@ -79,6 +80,7 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
     key_warnings.extend(context.renewal_failure.borrow().as_ref().map(|cause| {
         format!("{} cannot renew its certificates: {cause}", context.local.state.server.name)
     }));
+    let backup_problems = list_backup_problems(&context.local.state.server, member);
     Ok(ServerReport {
         id: context.local.state.server.id.clone(),
         version: ENGRAM_VERSION.to_owned(),
@@ -89,8 +91,9 @@ pub(crate) fn report(context: &ServerContext) -> Result<ServerReport> {
         key_warnings,
         manifest_problems: context.manifest_problems.borrow().clone(),
         roster: Roster::read(member, Roster::load(&context.local.folder).as_ref())?,
-        setting_problems: list_setting_problems(context, member),
-        backup_problems: list_backup_problems(&context.local.state.server, member),
+        setting_problems: [list_setting_problems(context, member), backup_problems.clone()]
+            .concat(),
+        backup_problems,
         backup_warnings: member.archivers().iter().filter_map(describe_backup_warning).collect(),
         controllers_stall: context.watchdog.stall(),
         watch_faults: describe_faults(context.watchdog.health().watch_faults().into_iter()),
@@ -318,7 +321,9 @@ impl Survey {
     }
 
     pub(super) fn setting_problems(&self) -> impl Iterator<Item = &String> {
-        self.voters().filter_map(Contact::report).flat_map(|it| &it.setting_problems)
+        self.voters().filter_map(Contact::report).flat_map(|report| {
+            report.setting_problems.iter().filter(|it| !report.backup_problems.contains(it))
+        })
     }
 
     pub(super) fn backup_problems(&self) -> impl Iterator<Item = &String> {

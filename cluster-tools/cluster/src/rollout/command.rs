@@ -95,7 +95,7 @@ impl ApplySettings {
              and restart it",
         )?;
         let target = self.choose_target(local, &servers).await?;
-        servers.retain(|(_, report)| report.running != target);
+        servers.retain(|(_, report)| !report.has_only(&target));
         // The local server comes last, because no trial can undo an edit of its files.
         servers.sort_by_key(|(it, report)| (report.is_settled, it.id == local.state.server.id));
         let mut plan = Vec::new();
@@ -135,7 +135,7 @@ impl ApplySettings {
              is removed"
         );
         for (server, report) in survey(local).await? {
-            ensure!(report.running == target, "{} has got other settings meanwhile", server.name);
+            ensure!(report.has_only(&target), "{} has got other settings meanwhile", server.name);
             // An interrupted command may have left the server on trial, so the plan has skipped it.
             ensure!(
                 report.is_settled,

@@ -112,6 +112,7 @@ fn follow_reloads<'a>(
             );
         }
     }
+    reloaded.check_complete()?;
     Ok(started.overlay(reloaded))
 }
 

@@ -81,6 +81,11 @@ impl SettingsReport {
         self.in_use.as_ref().map_or(&self.running, |it| &it.shared)
     }
 
+    /// Returns whether the server has started with these settings, and has reloaded no others.
+    pub(super) fn has_only(&self, settings: &SharedSettings) -> bool {
+        self.running == *settings && self.shared_in_use() == settings
+    }
+
     /// Rejects a target that would cancel an edit on this server, such as a removed token.
     pub(super) fn check_edits_survive(&self, name: &str, target: &SharedSettings) -> Result<()> {
         let Ok(pending) = &self.pending else { return Ok(()) };
@@ -128,7 +133,7 @@ fn describe_edited_copies(ServerContext { local, settings, .. }: &ServerContext)
     let describe = |original| {
         format!(
             "The copy of {original} on {} has been edited, and its next start undoes that. Edit the \
-             original instead, and run `engram cluster settings apply` where it is.",
+             original instead, and apply the settings on the server that has it.",
             local.state.server.name
         )
     };

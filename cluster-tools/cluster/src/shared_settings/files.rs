@@ -104,9 +104,12 @@ impl PolicyFiles {
         map_value(name, value, |path| self.locate(path, folder))
     }
 
-    pub(super) fn write(&self, name: &str, folder: &Path) -> Result<()> {
+    pub(super) fn write(&self, name: &str, folder: &Path, undoes_edits: bool) -> Result<()> {
         for (path, bytes) in self.list_outdated_copies(name, folder)? {
             let copy = PathBuf::from(self.locate(path, folder));
+            if !undoes_edits && copy.exists() {
+                continue;
+            }
             durable::make_folder(folder)
                 .and_then(|()| durable::replace_with_mode(&copy, &bytes, 0o600))
                 .with_context(|| format!("cannot write {}", copy.display()))?;

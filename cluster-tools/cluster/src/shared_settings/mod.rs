@@ -108,10 +108,20 @@ impl SharedSettings {
         }
     }
 
-    /// Writes copies of the files. Their paths depend on their content, so that this never changes
-    /// a file that a running server uses.
+    /// Writes the missing copies of the files. Their paths depend on their content, so that this
+    /// never changes a file that a running server uses.
     pub(crate) fn write_files(&self, copies: &Path) -> Result<()> {
-        self.0.iter().try_for_each(|(name, it)| it.files.write(name, &copies.join(it.digest())))
+        self.write_copies(copies, false)
+    }
+
+    /// Also undoes edits of the copies, which only a starting server may do.
+    pub(crate) fn reset_files(&self, copies: &Path) -> Result<()> {
+        self.write_copies(copies, true)
+    }
+
+    fn write_copies(&self, copies: &Path, undoes_edits: bool) -> Result<()> {
+        let mut all = self.0.iter();
+        all.try_for_each(|(name, it)| it.files.write(name, &copies.join(it.digest()), undoes_edits))
     }
 
     /// Returns the original paths of the files whose copies have changed since they were written.

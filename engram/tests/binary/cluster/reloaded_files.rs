@@ -59,21 +59,28 @@ async fn joiner_gets_the_policy_that_a_server_has_reloaded() {
     assert_eq!(fs::read_to_string(find_copy(&second)).unwrap(), policy("second"));
     let advice = second.advice().await;
     assert!(!advice.contains("differs"), "{advice}");
+    // The record still has the first policy.
+    second.fails("settings apply --recorded --yes", "has been edited on s1").await;
 }
 
 #[tokio::test]
 async fn status_names_a_reloaded_policy_and_an_edited_copy() {
     let first = start_with_policy("authorization", &policy("first")).await;
-    let second = join(&first).await;
+    let mut second = join(&first).await;
     let copy = find_copy(&second);
-    let advises = async |text: &str| {
-        wait_until(text, async || second.advice().await.contains(text)).await;
-    };
     edit_policy(&first, &policy("second"), RELOADED).await;
-    advises("authorization-config differs").await;
-    assert!(!second.advice().await.contains("The copy of"));
-    fs::write(copy, policy("second")).unwrap();
-    advises("policy.yaml on s2 has been edited, and its next start undoes that").await;
+    let advice = second.advice().await;
+    assert!(advice.contains("config differs") && !advice.contains("The copy of"), "{advice}");
+    first.write("policy.yaml", &policy("first"));
+    fs::write(&copy, policy("third")).unwrap();
+    // This checks the settings of the next start, which must not change the copy in use.
+    let local = format!("--local={}", second.folder().display());
+    run(&["doctor", &local, "--bundle", &format!("{}.json", second.folder().display())]).await;
+    let advice = second.advice().await;
+    assert!(advice.contains("policy.yaml on s2 has been edited, and its next"), "{advice}");
+    second.stop().await;
+    second.start("run").await;
+    assert_eq!(fs::read_to_string(copy).unwrap(), policy("first"));
 }
 
 #[tokio::test]
