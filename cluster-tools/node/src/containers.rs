@@ -10,11 +10,11 @@ use serde_json::json;
 use system::{RUN_FOLDER, help};
 use tokio::net::UnixStream;
 
-use super::files::{OWNER_FILE, entries};
-use super::host::{NodeHost, write_private};
+use super::files::{OWNER_FILE, PROFILE_FILE, entries};
+use super::host::{ClusterProfile, NodeHost, write_private};
 use super::programs;
 use super::supervisor::send_signal;
-use super::versions::Version;
+use super::versions::{Version, supports_pinning};
 
 pub(super) const SOCKET: &str = "/run/engram/containerd.sock";
 /// The pause image, whose process holds the namespaces of a pod.
@@ -40,7 +40,7 @@ pub(super) async fn load_images(archives: &[PathBuf], wanted: Option<&Path>) -> 
     ensure!(rustix::process::geteuid().is_root(), "only root can load images");
     let (Ok(data_dir), true) = (fs::read_to_string(OWNER_FILE), is_listening().await) else {
         bail!(
-            "no node is running on this machine: start `engram dev --containers` or `engram node`"
+            "no node is running on this machine: start `engram dev --containers` or `engram node run`"
         );
     };
     ensure!(
@@ -60,6 +60,13 @@ pub(super) async fn load_images(archives: &[PathBuf], wanted: Option<&Path>) -> 
                 None => format!("{line}\n"),
             };
         }
+    }
+    let profile = serde_json::from_slice(&fs::read(PROFILE_FILE).unwrap_or_default());
+    if profile.is_ok_and(|it: ClusterProfile| it.has_servers) && !supports_pinning().await {
+        help::print_error(
+            "this containerd ignores pins, so a full disk can remove loaded images; keep their \
+             files, or install containerd 1.6.25, 1.7.10 or newer",
+        );
     }
     Ok(report)
 }

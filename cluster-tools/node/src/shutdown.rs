@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
 use futures::future::join_all;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -120,6 +120,10 @@ async fn stop_gracefully(id: &str, pid: u32, metadata: Value) {
 }
 
 async fn run_hook(id: &str, hook: Value) -> Result<()> {
+    ensure!(
+        hook["httpGet"].is_null(),
+        "only the kubelet runs an httpGet hook; drain the node first"
+    );
     sleep(Duration::from_secs(hook["sleep"]["seconds"].as_u64().unwrap_or(0))).await;
     let Some(command) = hook["exec"]["command"].as_array() else { return Ok(()) };
     let mut args = vec!["tasks", "exec", "--exec-id=pre-stop", "--fifo-dir=/run/engram/fifo", id];

@@ -233,6 +233,8 @@ pub(crate) const SUITES: &[Suite] = &[
     on_nodes("node faults", 10, "jepsen-like-tests/machines/cluster/node/faults.sh"),
     on_nodes("node restarts", 3, "jepsen-like-tests/machines/cluster/node/restarts.sh"),
     on_nodes("node operations", 6, "jepsen-like-tests/machines/cluster/node/operations.sh"),
+    script("node pins and DNS", 4, "jepsen-like-tests/machines/cluster/node/pins.sh")
+        .needs("root, node, containerd-2"),
     script("replaced parts", 4, "jepsen-like-tests/machines/cluster/node/replaced-parts.sh")
         .needs("root, node, addons"),
     on_nodes("node failover", 6, "jepsen-like-tests/machines/cluster/node/failover.sh"),
