@@ -14,12 +14,14 @@ is_server() { [ -e "$SANDBOX/$1/server.json" ]; }
 url_of() { echo "https://$(address_of "$1"):6443"; }
 
 # launch_engram MACHINE ARGUMENTS...: starts engram in the background. `await_node MACHINE` waits until it is ready.
-launch_engram() {
+launch_engram() { launch_on "$1" "$ENGRAM_BIN" "${@:2}" --data-dir "$SANDBOX/$1"; }
+
+# launch_on MACHINE COMMAND...: the same for a whole command line.
+launch_on() {
   ensure_machine "$1"
   [ ! -e "$SANDBOX/$1.log" ] || cat "$SANDBOX/$1.log" >>"$SANDBOX/$1.earlier.log"
   : >"$SANDBOX/$1.log"
-  on "$1" sh -c 'echo $$ >/run/launched.pid && exec "$@"' sh "$ENGRAM_BIN" "${@:2}" --data-dir "$SANDBOX/$1" \
-    >>"$SANDBOX/$1.log" 2>&1 &
+  on "$1" sh -c 'echo $$ >/run/launched.pid && exec "$@"' sh "${@:2}" >>"$SANDBOX/$1.log" 2>&1 &
   nodes[$1]=$!
 }
 

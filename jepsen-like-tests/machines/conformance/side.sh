@@ -61,7 +61,8 @@ if [ "$side" = ours ] && [ "$server_count" -gt 0 ]; then
 else
   start_on_first_node
 fi
-trap 'mkdir -p "$results/cluster" && find . -maxdepth 4 -name "*.log" -exec cp --parents -t "$results/cluster" {} +' EXIT
+# The folder of a machine with packages is a link.
+trap 'mkdir -p "$results/cluster" && find -H ./* -maxdepth 3 -name "*.log" -exec cp --parents -t "$results/cluster" {} +' EXIT
 
 printf '%sRegistry: localhost:5000\n' promoterE2e gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml
 # With a cache of discovery that another test has filled, kubectl would not find the short name of a new custom resource.

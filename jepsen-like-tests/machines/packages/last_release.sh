@@ -15,9 +15,11 @@ install_on() {
 
 # add_old_machine MACHINE INIT-FLAGS...: s1 creates the cluster with these flags, and any other machine joins it.
 add_old_machine() {
+  local folder=cluster
   add_debian "$1"
   soon install_on "$1" old
-  ln -s ".disks/$1/debian/var/lib/engram/cluster" "$1"
+  if [[ $1 = w* ]]; then folder=worker; fi
+  ln -s ".disks/$1/debian/var/lib/engram/$folder" "$1"
   case $1 in
     s1) engram_on s1 cluster init "${@:2}" ;;
     s*) engram_on "$1" cluster join "$(url_of s1)" --token "$(engram_on s1 cluster token server)" ;;

@@ -5,6 +5,8 @@
 . "$(dirname "$0")/../cluster/drill/workload.sh"
 # shellcheck source=jepsen-like-tests/machines/cluster/drill/history.sh
 . "$cluster/drill/history.sh"
+# shellcheck source=jepsen-like-tests/machines/cluster/drill/advice.sh
+. "$cluster/drill/advice.sh"
 # shellcheck source=jepsen-like-tests/machines/packages/steps.sh
 . "$(dirname "$0")/steps.sh"
 # shellcheck source=jepsen-like-tests/machines/packages/last_release.sh
@@ -14,6 +16,8 @@ busybox_image >/dev/null
 enter_sandbox deb node
 # The CoreDNS of 0.3.0 ends with its node.
 gap_seconds_max=10
+# The advice must work with the packaged programs alone.
+advice_path=/usr/bin:/usr/sbin
 
 start_last_release() {
   local machine
@@ -53,11 +57,7 @@ check_next_upgrade() {
   holds_now "no call was lost, also on w1" is 0 measure_gap
 }
 
-# find_advice PATTERN: prints the command that `status` advises on s1.
-find_advice() { { engram_on s1 cluster status || true; } | grep -oP '\x60.+?\x60' | tr -d '`' | grep -m 1 -e "$1"; }
-
-# follow MACHINE COMMAND: runs it in a terminal, and confirms its plan.
-follow() { echo y | on "$1" env PATH=/usr/bin:/usr/sbin script -qec "$2" /dev/null; }
+status_on() { engram_on "$1" cluster status "${@:2}"; }
 
 # systemd becomes systemd-shutdown once all units have stopped. That program can wait for minutes for a process that `on` has started.
 has_stopped_units() { ! grep -qx systemd "/proc/$(first_process "$1")/comm"; }
@@ -73,18 +73,16 @@ check_shutdown() {
   on w2 systemctl --no-block exit
   soon has_stopped_units w2
   holds_now "in a shutdown of its machine, a pod has its grace period, DNS and the network" grep web-w1 .disks/w2/debian/srv/saved
-  soon find_advice 'delete node'
-  holds_now "the advice for a lost worker runs, with the packaged kubectl" follow s1 "$(find_advice 'delete node')"
+  soon find_advice s1 'delete node'
+  holds_now "the advice for a lost worker runs, with the packaged kubectl" follow s1 "$(find_advice s1 'delete node')"
 }
 
 check_replacement() {
-  local join
   partition s3
   add_debian s4
   soon install_on s4 new
-  soon find_advice --replace
-  join=$(find_advice --replace)
-  holds_now "the advice for a server that is cut off runs" follow s4 "${join/TOKEN/$(on s1 sh -c "/usr/bin/$(find_advice 'token server')")}"
+  soon find_join s1
+  holds_now "the advice for a server that is cut off runs" follow s4 "$(<last.log)"
   holds "the cluster is healthy afterwards" engram_on s1 cluster status
 }
 
@@ -92,11 +90,13 @@ mkdir old new
 cp "$ENGRAM_CACHE"/last-packages/*.deb old
 cp "$dist"/*.deb new
 start_last_release
-for machine in "${servers[@]}" "${workers[@]}"; do check_upgrade "$machine"; done
+check_upgrade s1
+holds "doctor reports the unfinished upgrade" prints 'WARNING *versions' engram_on s1 doctor --local
+for machine in "${servers[@]:1}" "${workers[@]}"; do check_upgrade "$machine"; done
 use_server s1
 holds "status reports the setting in which the servers differ" prints tls-san engram_on s2 cluster status
 holds_now "no server has taken it over" fails kubectl --server "$(url_of s2)" --tls-server-name only-s1.example version
-holds_now "one command gives it to all servers" follow s1 "$(find_advice 'settings apply')"
+holds_now "one command gives it to all servers" follow s1 "$(find_advice s1 'settings apply')"
 holds "it takes effect" kubectl --server "$(url_of s2)" --tls-server-name only-s1.example version
 check_next_upgrade
 check_shutdown

@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # Upgrades, cuts power to, partitions and replaces each of three servers and two workers in turn, under a workload and with a
-# checked history. See docs/testing/cluster.md.
+# checked history. It repairs each fault as `status` advises. See docs/testing/cluster.md.
 #
 #   drill.sh [--from OLDER-BINARY] [upgrade] [power] [partition] [replace] [s1 s2 s3 w1 w2]     by default, all faults and machines
 # shellcheck source=jepsen-like-tests/machines/cluster/drill/workload.sh
 . "$(dirname "$0")/workload.sh"
 # shellcheck source=jepsen-like-tests/machines/cluster/drill/history.sh
 . "$cluster/drill/history.sh"
+# shellcheck source=jepsen-like-tests/machines/cluster/drill/advice.sh
+. "$cluster/drill/advice.sh"
 older='' faults=() machines=()
 
 reject() { echo "drill: $1" >&2 && exit 2; }
@@ -44,24 +46,35 @@ check_without() {
   since=$(date -u +%FT%T.%6NZ)
   if ! is_server "$1"; then
     holds "$1 is reported as unreachable" kubectl wait "node/$1" --for=condition=Ready=Unknown --timeout=20s
+    holds_now "the advice to describe $1 runs" follow "$current_server" "$(find_advice "$current_server" describe)"
   fi
+  holds "status advises to start $1, or to repair its network" advises "$current_server" "\b$1 is .* repair the network to it"
   start_rollout
   holds "a Deployment rolls out without $1" has_rolled_out
   for worker in "${spared[@]}"; do holds "$worker renews its lease" has_renewed_lease "$worker" "$since"; done
   check_requests "pods reach the API and their Services" "${spared[@]}"
 }
 
+# A worker has no `status` of its own, so the advice names no command that starts it.
+start_as_advised() {
+  is_server "$1" || { start_engram "$1" && return; }
+  holds_now "status on $1 advises a command that starts it" find_advice "$1" 'cluster run'
+  launch_on "$1" sh -c "exec $(<last.log)"
+  await_node "$1"
+}
+
 # These are the signals of the packages' units. After SIGQUIT, a node's pods keep running.
 drill_upgrade() {
   if is_server "$1"; then stop_engram "$1"; else stop_engram "$1" QUIT; fi
-  start_engram "$1"
+  start_as_advised "$1"
   holds_now "$1 runs the binary under test" on "$1" test "/proc/$(on "$1" cat /run/launched.pid)/exe" -ef "$ENGRAM_BIN"
 }
 
 drill_power() {
   cut_power "$1"
   check_without "$1"
-  power_on "$1"
+  boot_machine "$1"
+  start_as_advised "$1"
 }
 
 drill_partition() {
@@ -69,6 +82,7 @@ drill_partition() {
   check_without "$1"
   if is_server "$1"; then
     holds_now "$1 serves no stale read" fails kubectl --server "$(url_of "$1")" --request-timeout=3s get deployment rolling
+    holds "status on $1 advises against a recovery" advises "$1" 'repair the network to them, and change nothing else'
   fi
   reconnect "$1"
 }
@@ -81,10 +95,14 @@ drill_replace() {
   erase_disk "$1"
   boot_machine "$1"
   if [ -n "$member" ]; then
-    join_server "$1" --replace "$1" --yes
+    holds "status advises a command that replaces $1" find_join "$current_server"
+    # shellcheck disable=SC2016 # The inner shell expands it.
+    launch_on "$1" env ENGRAM_CLUSTER_DIR="$SANDBOX/$1" sh -c 'echo y | script -qec "$0" /dev/null' "$(<last.log)"
+    await_node "$1"
     holds_now "$1 is a new member of the store" test "$(store_member_id "$1")" != "$member"
   else
-    kubectl delete node "$1" >/dev/null
+    soon find_advice "$current_server" delete
+    holds_now "the advice to delete $1 runs" follow "$current_server" "$(<last.log)"
     join_worker "$1"
     load_image drill.tar "$1"
   fi
@@ -99,6 +117,7 @@ run_fault() {
   start_rollout
   "drill_$1" "$2"
   check_healthy "the cluster is healthy again"
+  holds "status agrees" is_without_fault "$current_server"
   check_undisturbed
   check_history
 }
@@ -111,7 +130,10 @@ ENGRAM_BIN=$older start_workload
 kubectl create secret generic first --from-literal=word=kept >/dev/null
 check_doctored_history
 for fault in "${faults[@]}"; do
-  for machine in "${machines[@]}"; do run_fault "$fault" "$machine"; done
+  targets=("${machines[@]}")
+  # A new server joins only servers of its own release.
+  [[ $fault != upgrade || ${faults[*]} != *replace* ]] || targets=("${servers[@]}" "${workers[@]}")
+  for machine in "${targets[@]}"; do run_fault "$fault" "$machine"; done
 done
 for machine in "${servers[@]}"; do
   holds_now "$machine decrypts a Secret from before the drill" \
