@@ -99,7 +99,7 @@ impl ApplySettings {
         // The local server comes last, because no trial can undo an edit of its files.
         servers.sort_by_key(|(it, report)| (report.is_settled, it.id == local.state.server.id));
         let mut plan = Vec::new();
-        for (server, report @ SettingsReport { running, .. }) in &servers {
+        for (server, report) in &servers {
             report.check_quota(&target)?;
             // Otherwise, the target has the edits of this server already.
             if self.recorded || server.id != local.state.server.id {
@@ -110,10 +110,8 @@ impl ApplySettings {
             if let Some(mistake) = mistake {
                 bail!("nothing was changed, because {} would not start: {mistake}", server.name);
             }
-            let changes = target.list_differences(running).into_iter().map(|name| {
-                format!("\n       {name}: {} -> {}", running.describe(name), target.describe(name))
-            });
-            plan.push(format!("Restart {} with:{}", server.name, String::from_iter(changes)));
+            let changes = report.describe_changes(&target).join("\n       ");
+            plan.push(format!("Restart {} with:\n       {changes}", server.name));
         }
         if !plan.is_empty() && !self.confirm.confirm(&plan)? {
             return Ok(());
@@ -122,7 +120,8 @@ impl ApplySettings {
             restart(local, server, report, &target).await.map_err(|error| {
                 anyhow::anyhow!(
                     "the change stopped at {}: {error:#}. Fix the cause and repeat the command, or \
-                     undo the change with `engram cluster settings apply --recorded`",
+                     undo your edits of files, and then the change with `engram cluster settings \
+                     apply --recorded`",
                     server.name
                 )
             })?;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::report::collect_reports;
+use super::report::{UNSHARED_ADVICE, collect_reports};
 use crate::context::{ServerContext, StartStage};
 use crate::folder::LocalServer;
 use crate::keys::Keyring;
@@ -111,8 +111,8 @@ fn follow_reloads<'a>(
                  equal"
             );
         }
+        reloaded.check_complete().map_err(|it| anyhow!("on {server}, {it}. {UNSHARED_ADVICE}"))?;
     }
-    reloaded.check_complete()?;
     Ok(started.overlay(reloaded))
 }
 

@@ -21,6 +21,8 @@ use crate::shared_settings::SharedSettings;
 pub(crate) const REPORT_CALL: &str = "v1/settings";
 /// The file in `pki/` with the reason why the last trial failed.
 pub(super) const FAILURE_FILE: &str = "trial-failure";
+pub(super) const UNSHARED_ADVICE: &str =
+    "Put such a file at the same path on every server, and restart each";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SettingsReport {
@@ -38,6 +40,9 @@ pub(crate) struct SettingsReport {
     /// The reason why this run, or the last trial, did not become ready.
     pub(super) failure: Option<String>,
     ignored: Vec<String>,
+    /// The original paths of the files whose copies have been edited.
+    #[serde(default)]
+    edited_copies: Vec<String>,
     stored_bytes: u64,
 }
 
@@ -61,8 +66,9 @@ impl SettingsReport {
             pending: pending.map(|it| it.shared()).map_err(|error| format!("{error:#}")),
             failure: failure.ok().or(settings.failure.get().cloned()),
             stored_bytes: context.member.get().map_or(0, |it| it.reader().sizes().in_use_bytes),
-            ignored: block_in_place(|| {
-                [describe_ignored(&local.state), describe_edited_copies(context)].concat()
+            ignored: block_in_place(|| describe_ignored(&local.state)),
+            edited_copies: block_in_place(|| {
+                settings.running.received.list_edited_copies(&local.folder.pki().policy_files())
             }),
         }
     }
@@ -100,6 +106,19 @@ impl SettingsReport {
         Ok(())
     }
 
+    /// Describes everything that a restart with the target changes.
+    pub(super) fn describe_changes(&self, target: &SharedSettings) -> Vec<String> {
+        let mut names = target.list_differences(&self.running);
+        names.extend(target.list_differences(self.shared_in_use()));
+        let changes = names.into_iter().map(|name| {
+            let is_started = self.running.0.get(name) == target.0.get(name);
+            let old = if is_started { self.shared_in_use() } else { &self.running };
+            format!("{name}: {} -> {}", old.describe(name), target.describe(name))
+        });
+        let undone = self.edited_copies.iter().map(|it| format!("its copy of {it} loses an edit"));
+        changes.chain(undone).collect()
+    }
+
     /// Rejects a new quota with which the server would be ready, but accept no writes.
     pub(super) fn check_quota(&self, target: &SharedSettings) -> Result<()> {
         let [old, new] = [&self.running, target].map(read_quota);
@@ -122,22 +141,16 @@ impl SettingsReport {
                  `engram cluster settings apply` on {name}."
             ));
         }
-        let incomplete = self.running.check_complete().err();
-        warnings.extend(incomplete.map(|error| format!("On {name}, {error}.")));
+        warnings.extend(self.edited_copies.iter().map(|original| {
+            format!(
+                "The copy of {original} on {name} has been edited, and its next start undoes that. \
+                 Edit the original instead, and apply the settings on the server that has it."
+            )
+        }));
+        let incomplete = self.shared_in_use().check_complete().err();
+        warnings.extend(incomplete.map(|error| format!("On {name}, {error}. {UNSHARED_ADVICE}.")));
         warnings
     }
-}
-
-fn describe_edited_copies(ServerContext { local, settings, .. }: &ServerContext) -> Vec<String> {
-    let edited = settings.running.received.list_edited_copies(&local.folder.pki().policy_files());
-    let describe = |original| {
-        format!(
-            "The copy of {original} on {} has been edited, and its next start undoes that. Edit the \
-             original instead, and apply the settings on the server that has it.",
-            local.state.server.name
-        )
-    };
-    edited.into_iter().map(describe).collect()
 }
 
 /// Returns the store's quota in bytes, or `None` if it is turned off or invalid.
@@ -193,6 +206,7 @@ mod tests {
             is_edited: false,
             failure: None,
             ignored: Vec::new(),
+            edited_copies: Vec::new(),
             stored_bytes: QUOTA_BYTES_DEFAULT + 1,
         };
         for (flag, is_allowed) in [

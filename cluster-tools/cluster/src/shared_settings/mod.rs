@@ -125,12 +125,12 @@ impl SharedSettings {
     }
 
     /// Returns the original paths of the files whose copies have changed since they were written.
-    pub(crate) fn list_edited_copies(&self, copies: &Path) -> Vec<&str> {
+    pub(crate) fn list_edited_copies(&self, copies: &Path) -> Vec<String> {
         // These copies were written, so their contents can be decoded.
         let all = self.0.iter().filter_map(|(name, it)| {
             it.files.list_outdated_copies(name, &copies.join(it.digest())).ok()
         });
-        all.flatten().map(|(path, _)| path).collect()
+        all.flatten().map(|(path, _)| path.to_owned()).collect()
     }
 
     /// Removes the copies that belong to other settings.

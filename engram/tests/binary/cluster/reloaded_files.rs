@@ -78,9 +78,23 @@ async fn status_names_a_reloaded_policy_and_an_edited_copy() {
     run(&["doctor", &local, "--bundle", &format!("{}.json", second.folder().display())]).await;
     let advice = second.advice().await;
     assert!(advice.contains("policy.yaml on s2 has been edited, and its next"), "{advice}");
+    let plan = first.run("settings apply --set store-arg=max-txn-ops=700 --dry-run").await.1;
+    assert!(plan.contains("policy.yaml loses an edit"), "{plan}");
     second.stop().await;
     second.start("run").await;
     assert_eq!(fs::read_to_string(copy).unwrap(), policy("first"));
+}
+
+#[tokio::test]
+async fn reloaded_file_that_is_too_large_to_share_is_reported_with_a_remedy() {
+    let first = start_with_policy("authorization", &policy("first")).await;
+    edit_policy(&first, &policy(&"x".repeat(600 << 10)), RELOADED).await;
+    let remedy = "larger than 512 KiB. Put such a file at the same path on every server";
+    assert!(first.advice().await.contains(remedy));
+    let mut second = TestServer::new("s2");
+    second.spawn(&format!("{} {} --wait=5m", first.invite().await, second.flags()));
+    wait_until("the remedy", async || second.read("stderr").contains(remedy)).await;
+    assert_eq!(first.count_members().await, (1, 0));
 }
 
 #[tokio::test]
