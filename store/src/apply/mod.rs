@@ -117,6 +117,10 @@ impl EntryApplier {
     ) -> Result<(Vec<Outcome>, Vec<OtherEffect>), StorageError> {
         check_version(batch.state_machine_version)?;
         let (mut outcomes, mut effects) = (Vec::with_capacity(batch.commands.len()), Vec::new());
+        // Most commands write one row and its summary, and the entry adds two rows of its own.
+        self.batch.reserve(2 * batch.commands.len() + 2);
+        self.pending.reserve(batch.commands.len());
+        self.events.reserve(batch.commands.len());
         for (at, command) in batch.commands.iter().enumerate() {
             let start = self.mark_start();
             outcomes.push(self.apply_command(command)?);
@@ -351,7 +355,7 @@ impl EntryApplier {
         }
         self.root.revision += 1;
         let revision = Revision(self.root.revision);
-        let events = std::mem::take(&mut self.changes).into();
+        let events = self.changes.drain(..).collect();
         self.events.push(RevisionEvents { revision, events });
     }
 }

@@ -50,6 +50,11 @@ impl WriteBatch {
         Self::default()
     }
 
+    /// Reserves memory for this many further writes.
+    pub(crate) fn reserve(&mut self, writes: usize) {
+        self.operations.reserve(writes);
+    }
+
     /// Sets a key.
     pub fn put(&mut self, space: Space, key: impl Into<Bytes>, value: impl Into<Bytes>) {
         let (key, value) = (key.into(), value.into());

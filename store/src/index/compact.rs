@@ -7,7 +7,8 @@
 use std::sync::Arc;
 
 use super::DroppedRow;
-use super::node::{Branch, Child, Counts, IndexNode, Leaf};
+use super::leaf::LeafEntries;
+use super::node::{Branch, Child, Counts, IndexNode};
 use crate::types::Revision;
 
 /// The remaining budget of a step, and the rows that it dropped.
@@ -29,20 +30,20 @@ impl Child {
         }
         match &*self.node {
             IndexNode::Leaf(leaf) => {
-                let first = from.map_or(0, |from| leaf.keys.below(from));
+                let first = from.map_or(0, |from| leaf.keys().below(from));
                 if step.budget == 0 {
                     // Leave the remaining keys to the next step. There are none if `from` is past
                     // the end of this leaf.
-                    step.next = (first < leaf.keys.len()).then(|| leaf.keys.key(first));
+                    step.next = (first < leaf.len()).then(|| leaf.keys().key(first));
                     return;
                 }
-                let loses = |place: &usize| leaf.histories[*place].dropped_by(step.at) > 0;
-                let Some(first) = (first..leaf.histories.len()).find(loses) else {
+                let loses = |place: &usize| leaf.history(*place).dropped_by(step.at) > 0;
+                let Some(first) = (first..leaf.len()).find(loses) else {
                     step.budget -= 1;
                     return;
                 };
                 let IndexNode::Leaf(leaf) = Arc::make_mut(&mut self.node) else { return };
-                self.counts = leaf.compact(first, self.counts, step);
+                self.counts = leaf.entries_mut().compact(first, self.counts, step);
             }
             IndexNode::Branch(branch) => {
                 let first = from.map_or(0, |from| branch.separators.at_or_below(from));
@@ -86,7 +87,7 @@ impl Branch {
     }
 }
 
-impl Leaf {
+impl LeafEntries {
     fn compact(&mut self, first: usize, mut counts: Counts, step: &mut CompactionBudget) -> Counts {
         let mut place = first;
         while place < self.histories.len() {

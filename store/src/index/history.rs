@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use super::keys::clone_with_space;
 use super::{HistoryRow, KeyState};
 use crate::types::{Revision, RowRevision};
 
@@ -76,10 +77,16 @@ pub(super) enum History {
 /// A history of several rows: immutable sealed pieces, followed by a growing piece that is never
 /// empty. Every sealed piece except the first is full, because compaction removes rows from the
 /// front. The list of pieces is shared too; otherwise each write to a long history would copy it.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct IndexRows {
     sealed: Arc<Vec<Arc<[IndexRow]>>>,
     growing: Vec<IndexRow>,
+}
+
+impl Clone for IndexRows {
+    fn clone(&self) -> Self {
+        Self { sealed: Arc::clone(&self.sealed), growing: clone_with_space(&self.growing) }
+    }
 }
 
 impl IndexRows {

@@ -171,6 +171,13 @@ pub(super) fn grow<T>(vec: &mut Vec<T>, more: usize) {
     }
 }
 
+/// Copies items for a write that will probably add one more, which would copy them again.
+pub(super) fn clone_with_space<T: Clone>(items: &[T]) -> Vec<T> {
+    let mut copy = Vec::with_capacity(items.len() + usize::from(!items.is_empty()));
+    copy.extend_from_slice(items);
+    copy
+}
+
 fn common_prefix(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }

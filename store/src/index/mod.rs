@@ -7,13 +7,13 @@
 //! - `live` counts the keys whose newest row is a put, and `present` counts the keys with any row;
 //! - a clone of the index is unaffected by later writes to the original.
 //!
-//!
 //! The index must not know values, leases or engines. It only identifies rows; other modules fetch
 //! them.
 
 mod compact;
 mod history;
 mod keys;
+mod leaf;
 #[cfg(any(test, feature = "conformance"))]
 mod model;
 mod node;

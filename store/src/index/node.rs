@@ -13,14 +13,13 @@ use std::sync::Arc;
 
 use super::history::{History, IndexRow};
 use super::keys::{PackedKeys, grow};
+use super::leaf::{LEAF_KEYS_MAX, Leaf, LeafEntries};
 use crate::types::Revision;
 
-/// The maximum number of keys in a leaf, and of children in a branch. A write to a shared path
-/// copies one leaf and the child pointers at each level, so wider branches cost more reference
-/// counting and narrower branches cost more levels. The limits are small in tests, so that a few
-/// hundred keys make a deep tree.
-pub(super) const LEAF_KEYS_MAX: usize = if cfg!(test) { 8 } else { 64 };
-pub(super) const BRANCH_CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 32 };
+/// The maximum number of children in a branch. A write to a shared path copies the child pointers
+/// at each level, so wider branches cost more reference counting and narrower branches cost more
+/// levels. The limit is small in tests.
+pub(super) const BRANCH_CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 16 };
 
 /// Summary counts of a subtree.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -84,16 +83,11 @@ pub(super) enum IndexNode {
     Branch(Branch),
 }
 
-#[derive(Clone, Debug, Default)]
-pub(super) struct Leaf {
-    pub(super) keys: PackedKeys,
-    pub(super) histories: Vec<History>,
-}
-
 /// An inner node of the tree. Invariant: `separators.len() + 1 == children.len()`.
 #[derive(Clone, Debug)]
 pub(super) struct Branch {
-    pub(super) separators: PackedKeys,
+    /// The copies of a branch share the separators, which change only with its number of children.
+    pub(super) separators: Arc<PackedKeys>,
     pub(super) children: Vec<Child>,
 }
 
@@ -123,7 +117,7 @@ impl Child {
 
     fn new(node: IndexNode) -> Self {
         let counts = match &node {
-            IndexNode::Leaf(leaf) => leaf.histories.iter().map(Counts::from_history).fold_counts(),
+            IndexNode::Leaf(leaf) => leaf.histories().map(Counts::from_history).fold_counts(),
             IndexNode::Branch(branch) => {
                 branch.children.iter().map(|child| child.counts).fold_counts()
             }
@@ -142,6 +136,7 @@ impl Child {
         if let Some(split) = appended.split.take() {
             let mut separators = PackedKeys::default();
             separators.insert(0, &split.separator);
+            let separators = Arc::new(separators);
             let below = std::mem::replace(self, Child::empty());
             let children = vec![below, split.above];
             *self = Child::new(IndexNode::Branch(Branch { separators, children }));
@@ -177,8 +172,8 @@ impl Child {
         assert_eq!(self.counts, Counts { newest, ..fresh.counts }, "counts differ from the rows");
         match &*self.node {
             IndexNode::Leaf(leaf) => {
-                assert_eq!(leaf.keys.len(), leaf.histories.len());
-                assert!(leaf.histories.len() <= LEAF_KEYS_MAX);
+                assert_eq!(leaf.keys().len(), leaf.len());
+                assert!(leaf.len() <= LEAF_KEYS_MAX);
                 1
             }
             IndexNode::Branch(branch) => {
@@ -195,13 +190,10 @@ impl Child {
     /// Returns the heap usage, excluding allocator overhead. *Units*: bytes.
     pub(super) fn heap_bytes(&self) -> usize {
         let inside: usize = match &*self.node {
-            IndexNode::Leaf(leaf) => {
-                leaf.keys.heap_bytes()
-                    + leaf.histories.capacity() * size_of::<History>()
-                    + leaf.histories.iter().map(History::heap_bytes).sum::<usize>()
-            }
+            IndexNode::Leaf(leaf) => leaf.heap_bytes(),
             IndexNode::Branch(branch) => {
-                branch.separators.heap_bytes()
+                16 + size_of::<PackedKeys>()
+                    + branch.separators.heap_bytes()
                     + branch.children.capacity() * size_of::<Child>()
                     + branch.children.iter().map(Child::heap_bytes).sum::<usize>()
             }
@@ -212,7 +204,7 @@ impl Child {
     /// Returns the number of keys in a leaf, or of children in a branch.
     pub(super) fn width(&self) -> usize {
         match &*self.node {
-            IndexNode::Leaf(leaf) => leaf.histories.len(),
+            IndexNode::Leaf(leaf) => leaf.len(),
             IndexNode::Branch(branch) => branch.children.len(),
         }
     }
@@ -228,9 +220,9 @@ impl<I: Iterator<Item = Counts>> FoldCounts for I {}
 
 impl Leaf {
     fn append(&mut self, key: &[u8], next: NextRow<'_>) -> Option<AppendOutcome> {
-        match self.keys.search(key) {
+        match self.keys().search(key) {
             Ok(place) => {
-                let history = &mut self.histories[place];
+                let history = self.history_mut(place);
                 let row = next(Some(history.newest()))?;
                 let (before, previous) = (Counts::from_history(history), Some(*history.newest()));
                 history.push(row);
@@ -241,12 +233,14 @@ impl Leaf {
                 let row = next(None)?;
                 let history = History::One(row);
                 let after = Counts::from_history(&history);
-                let split = self.insert(place, key, history);
+                let split = self.entries_mut().insert(place, key, history);
                 Some(AppendOutcome { before: Counts::default(), after, split, previous: None, row })
             }
         }
     }
+}
 
+impl LeafEntries {
     fn insert(&mut self, place: usize, key: &[u8], history: History) -> Option<Split> {
         if self.histories.len() < LEAF_KEYS_MAX {
             self.keys.insert(place, key);
@@ -262,17 +256,18 @@ impl Leaf {
             if place >= cut { (&mut above, place - cut) } else { (&mut *self, place) };
         half.keys.insert(place, key);
         half.histories.insert(place, history);
-        Some(Split { separator: above.keys.key(0), above: Child::new(IndexNode::Leaf(above)) })
+        let separator = above.keys.key(0);
+        Some(Split { separator, above: Child::new(IndexNode::Leaf(Leaf::new(above))) })
     }
 
-    fn split_off(&mut self, cut: usize) -> Leaf {
+    fn split_off(&mut self, cut: usize) -> Self {
         let keys = self.keys.part(cut..self.keys.len());
         let histories = self.histories.split_off(cut);
         // A split is the only time that an insert extends a leaf's shared prefix to its maximum
         // length.
         self.keys = self.keys.part(0..cut);
         self.histories.shrink_to_fit();
-        Leaf { keys, histories }
+        Self { keys, histories }
     }
 }
 
@@ -280,7 +275,7 @@ impl Branch {
     /// Inserts the upper half of the split child `place` after that child, and splits this branch
     /// if it overflows.
     fn insert_split(&mut self, place: usize, split: Split) -> Option<Split> {
-        self.separators.insert(place, &split.separator);
+        Arc::make_mut(&mut self.separators).insert(place, &split.separator);
         grow(&mut self.children, 1);
         self.children.insert(place + 1, split.above);
         let count = self.children.len();
@@ -290,10 +285,10 @@ impl Branch {
         let cut = if place + 2 == count { count - 1 } else { count / 2 };
         let separator = self.separators.key(cut - 1);
         let above = Branch {
-            separators: self.separators.part(cut..self.separators.len()),
+            separators: Arc::new(self.separators.part(cut..self.separators.len())),
             children: self.children.split_off(cut),
         };
-        self.separators = self.separators.part(0..cut - 1);
+        self.separators = Arc::new(self.separators.part(0..cut - 1));
         self.children.shrink_to_fit();
         Some(Split { separator, above: Child::new(IndexNode::Branch(above)) })
     }
@@ -315,7 +310,7 @@ impl Branch {
     fn remove(&mut self, place: usize) {
         self.children.remove(place);
         if self.separators.len() > 0 {
-            self.separators.remove(place.saturating_sub(1));
+            Arc::make_mut(&mut self.separators).remove(place.saturating_sub(1));
         }
     }
 
@@ -331,16 +326,18 @@ impl Branch {
     fn join(&mut self, place: usize) {
         let separator = self.separators.key(place);
         let above = self.children.remove(place + 1);
-        self.separators.remove(place);
+        Arc::make_mut(&mut self.separators).remove(place);
         let below = &mut self.children[place];
         match (Arc::make_mut(&mut below.node), &*above.node) {
             (IndexNode::Leaf(below), IndexNode::Leaf(above)) => {
-                below.keys.append(&above.keys);
-                below.histories.extend_from_slice(&above.histories);
+                let below = below.entries_mut();
+                below.keys.append(above.keys());
+                below.histories.extend(above.histories().cloned());
             }
             (IndexNode::Branch(below), IndexNode::Branch(above)) => {
-                below.separators.insert(below.separators.len(), &separator);
-                below.separators.append(&above.separators);
+                let separators = Arc::make_mut(&mut below.separators);
+                separators.insert(separators.len(), &separator);
+                separators.append(&above.separators);
                 below.children.extend_from_slice(&above.children);
                 // The last child of the lower branch and the first child of the upper branch are
                 // adjacent after the merge, and may be mergeable too.

@@ -5,7 +5,8 @@
 
 use std::ops::ControlFlow;
 
-use super::node::{Branch, Child, IndexNode, Leaf};
+use super::leaf::Leaf;
+use super::node::{Branch, Child, IndexNode};
 use super::{At, KeyState};
 use crate::engine::Direction;
 
@@ -45,13 +46,13 @@ impl Branch {
 
 impl Leaf {
     fn key_positions(&self, bounds: Bounds<'_>) -> std::ops::Range<usize> {
-        let first = bounds.from.map_or(0, |from| self.keys.below(from));
-        let end = bounds.to.map_or(self.keys.len(), |to| self.keys.below(to));
+        let first = bounds.from.map_or(0, |from| self.keys().below(from));
+        let end = bounds.to.map_or(self.len(), |to| self.keys().below(to));
         first..end.max(first)
     }
 
     pub(super) fn state(&self, place: usize, at: At) -> Option<KeyState> {
-        let history = &self.histories[place];
+        let history = self.history(place);
         match at {
             At::Latest => history.newest().state(),
             At::Revision(at) => history.newest_at(at)?.state(),
@@ -64,7 +65,7 @@ impl Child {
         let mut node = &*self.node;
         loop {
             match node {
-                IndexNode::Leaf(leaf) => return Some((leaf, leaf.keys.search(key).ok()?)),
+                IndexNode::Leaf(leaf) => return Some((leaf, leaf.keys().search(key).ok()?)),
                 IndexNode::Branch(branch) => {
                     node = &branch.children[branch.separators.at_or_below(key)].node;
                 }
@@ -112,9 +113,8 @@ impl Child {
         loop {
             match node {
                 IndexNode::Leaf(leaf) => {
-                    let mut live =
-                        (0..leaf.histories.len()).filter(|place| leaf.histories[*place].is_live());
-                    return live.nth(usize::try_from(n).ok()?).map(|place| leaf.keys.key(place));
+                    let mut live = (0..leaf.len()).filter(|place| leaf.history(*place).is_live());
+                    return live.nth(usize::try_from(n).ok()?).map(|place| leaf.keys().key(place));
                 }
                 IndexNode::Branch(branch) => {
                     let child = branch.children.iter().find(|child| {
@@ -166,7 +166,7 @@ pub(super) struct Visit<'a> {
 
 impl Visit<'_> {
     fn key(&mut self, leaf: &Leaf, place: usize, state: KeyState) -> ControlFlow<()> {
-        leaf.keys.read(place, &mut self.key);
+        leaf.keys().read(place, &mut self.key);
         (self.visit)(&self.key, state)
     }
 }

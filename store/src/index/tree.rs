@@ -57,7 +57,7 @@ impl KeyIndex {
     /// Returns the key's remaining rows, oldest first.
     pub fn history(&self, key: &[u8]) -> Vec<HistoryRow> {
         let Some((leaf, place)) = self.root.find(key) else { return Vec::new() };
-        leaf.histories[place].rows().map(IndexRow::history_row).collect()
+        leaf.history(place).rows().map(IndexRow::history_row).collect()
     }
 
     /// Returns the row that etcd's HashKV keeps for the key: its newest row at or below `at`,
