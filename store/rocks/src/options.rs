@@ -154,7 +154,7 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
     // With 8 KiB blocks, list pages and scans cost a fifth less than with 4 KiB, and scattered
     // reads cost no more (docs/adr/0002-storage-layout.md).
     table.set_block_size(8 << 10);
-    let mut family = Options::default();
+    let mut family = if space == Space::Meta { split_by_first_byte() } else { Options::default() };
     match space {
         // Most rows of `Meta` are summaries, which come and go with the history rows.
         Space::KeyValues | Space::Meta => {
@@ -197,6 +197,14 @@ fn family_options(options: &RocksOptions, space: Space, cache: &Cache) -> Option
     family.set_bottommost_compression_type(DBCompressionType::Lz4);
     family.set_block_based_table_factory(&table);
     family
+}
+
+/// Returns options with which a merge keeps the summaries apart from the other rows of `Meta`. The
+/// state row sorts after all summaries, so a table with both would overlap every later summary, and
+/// each level would rewrite the summaries instead of moving their tables.
+fn split_by_first_byte() -> Options {
+    let setting = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=1}";
+    Options::default().get_options_from_string(setting).expect("RocksDB has this partitioner")
 }
 
 #[cfg(test)]

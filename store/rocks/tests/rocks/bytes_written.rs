@@ -145,3 +145,24 @@ fn checkpoint_suspends_prompt_merges_that_are_no_longer_wanted() {
     let added = history.tables.values().sum::<u64>() - written;
     assert!(added < size / 4, "{added} bytes beside {size}");
 }
+
+#[test]
+fn new_summaries_move_down_the_levels_without_being_rewritten() {
+    let mut history = History::fill();
+    let before: u64 = history.tables.values().sum();
+    let size_before = history.engine.file_bytes();
+    for flush in 0..200 {
+        let mut batch = WriteBatch::new();
+        for row in flush * ROWS_PER_FLUSH..(flush + 1) * ROWS_PER_FLUSH {
+            let summary: Vec<u8> = (0..25).flat_map(|_| history.draw().to_be_bytes()).collect();
+            batch.put(Space::Meta, [&[0], &row.to_be_bytes()[..]].concat(), summary);
+        }
+        batch.put(Space::Meta, "state", flush.to_string());
+        history.engine.write(batch).expect("writes");
+        history.flush();
+    }
+    let written = history.tables.values().sum::<u64>() - before;
+    let size = history.engine.file_bytes() - size_before;
+    // A summary is written by its flush, and by the merge that separates it from the state row.
+    assert!(written < size * 5 / 2, "{written} bytes for {size}");
+}
