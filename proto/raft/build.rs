@@ -17,6 +17,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     let mut config = prost_build::Config::new();
     config.bytes(["."]);
+    // Every put is moved many times as a `Command`, whose size these rare requests would double.
+    config.boxed(".engram.log.Command.request.follow").boxed(".engram.log.Command.request.mirror");
     for package in ["etcdserverpb", "mvccpb", "authpb", "engram.admin", "engram.archive"] {
         let module = package.trim_start_matches("engram.");
         config.extern_path(format!(".{package}"), format!("::proto::{module}"));

@@ -166,6 +166,7 @@ impl Waiters {
         if table.waiters.is_empty() {
             return claims;
         }
+        claims.local.reserve(batch.commands.len().min(table.waiters.len()));
         for (position, command) in batch.commands.iter().enumerate() {
             let id = command.header.as_ref().map_or(0, |header| header.id);
             match table.waiters.remove(&id).map(|waiter| waiter.reply) {

@@ -44,15 +44,19 @@ struct ForwardedCommand {
 }
 
 impl Forwarder {
-    /// Sends a command to the leader, and returns the leader's response to it.
+    /// Queues a command for the leader at once, and returns the leader's response to it.
     ///
     /// *Cancellation*: the command is still sent. This member often applies a command before the
     /// leader responds.
-    pub(super) async fn forward(&self, command: Command, to: Destination) -> ForwardResult {
+    pub(super) fn forward(
+        &self,
+        command: Command,
+        to: Destination,
+    ) -> impl Future<Output = ForwardResult> + use<> {
         let (reply, response) = oneshot::channel();
         self.queue.lock().push_back(ForwardedCommand { command, to, reply });
         self.wakeup.notify_one();
-        response.await.unwrap_or_else(|_| Err(no_response()))
+        async { response.await.unwrap_or_else(|_| Err(no_response())) }
     }
 
     /// Empties the queue, and returns the commands of each call.

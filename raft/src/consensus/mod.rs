@@ -222,11 +222,11 @@ impl Consensus {
     /// *Errors*: [`ProposeError::is_outcome_unknown`] returns whether the command may still take
     /// effect. *Cancellation*: dropping the future does not withdraw the command.
     /// *Durability*: on return a quorum has stored the command.
-    pub async fn propose(&self, command: Command) -> Result<Outcome, ProposeError> {
+    pub async fn propose(&self, mut command: Command) -> Result<Outcome, ProposeError> {
         let core = &self.core;
         let deadline = Instant::now() + core.config.timing.request_timeout();
         let mut attempt = ProposalAttempt { core, maybe_accepted: None };
-        let route = attempt.run(command);
+        let route = attempt.run(&mut command);
         match tokio::time::timeout_at(deadline, route).await {
             Ok(result) => result,
             Err(_) => Err(attempt.maybe_accepted.unwrap_or(ProposeError::TimedOut)),
@@ -414,7 +414,7 @@ enum HandOverOutcome {
 }
 
 impl ProposalAttempt<'_> {
-    async fn run(&mut self, mut command: Command) -> Result<Outcome, ProposeError> {
+    async fn run(&mut self, command: &mut Command) -> Result<Outcome, ProposeError> {
         loop {
             if self.core.is_stopped() {
                 return Err(ProposeError::Stopped);
@@ -431,7 +431,7 @@ impl ProposalAttempt<'_> {
                     Ok(Err(ProposeError::NoLeader)) => HandOverOutcome::NotAccepted,
                     result => return result.unwrap_or(Err(ProposeError::Stopped)),
                 },
-                handed = self.hand_over(&command, seen) => handed,
+                handed = self.hand_over(command, seen) => handed,
             };
             match handed {
                 HandOverOutcome::Rejected(error) => return Err(error),

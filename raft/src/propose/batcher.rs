@@ -80,7 +80,8 @@ enum BatchFill {
 }
 
 struct QueuedCommand {
-    command: Command,
+    /// The queue moves its items whenever one leaves, so they are kept small.
+    command: Box<Command>,
     /// The only term in which the command may be written.
     term: u64,
     bytes: usize,
@@ -126,7 +127,7 @@ impl Batcher {
         let bytes = command.encoded_len();
         let permit = self.shared.admission.admit(bytes, reserve_for(&command))?;
         let priority = priority_of(&command, client, bytes);
-        let queued = QueuedCommand { command, term, bytes, permit };
+        let queued = QueuedCommand { command: Box::new(command), term, bytes, permit };
         let mut queue = self.shared.queue.lock();
         // Order: `close` sets the flag before it empties the queue.
         if self.shared.closed.load(Ordering::Acquire) {
@@ -192,7 +193,7 @@ impl Batcher {
         let uncommitted_bytes = Some(bytes_of(&taken));
         for queued in taken {
             ids.push(id_of(&queued.command));
-            commands.push(queued.command);
+            commands.push(*queued.command);
             match &mut permits {
                 Some(all) => all.join(queued.permit),
                 None => permits = Some(queued.permit),

@@ -62,8 +62,9 @@ pub(crate) fn is_learner(membership: &Membership, id: u64) -> bool {
 
 fn has_no_vote(membership: &Membership, id: u64, added_as_voter: bool) -> bool {
     let node = membership.get_node(&id);
+    // This runs for every request, and `voter_ids` would allocate a set.
     node.is_some_and(|node| node.added_as_voter == added_as_voter)
-        && membership.voter_ids().all(|voter| voter != id)
+        && membership.get_joint_config().iter().all(|voters| !voters.contains(&id))
 }
 
 /// Encodes a membership.

@@ -202,7 +202,7 @@ impl Follower {
             next.phase_sequence = next.sequence;
             next.report.get_or_insert_default().problem.clear();
         }
-        self.member.propose(Request::Follow(next.clone())).await?;
+        self.member.propose(Request::Follow(Box::new(next.clone()))).await?;
         let (phase, revision) = (next.phase().as_str_name(), self.revision());
         tracing::info!(phase, revision, epoch = next.epoch, "changed the state of the move");
         Ok(next)
@@ -210,7 +210,10 @@ impl Follower {
 
     pub(crate) async fn mirror(&self, state: &FollowState, part: mirror::Part) -> Result {
         self.member
-            .propose(Request::Mirror(Mirror { sequence: state.sequence, part: Some(part) }))
+            .propose(Request::Mirror(Box::new(Mirror {
+                sequence: state.sequence,
+                part: Some(part),
+            })))
             .await
     }
 

@@ -6,7 +6,7 @@ use follow::{Backlog, FollowError, Follower, FollowerSettings, LocalMember, Sour
 use prost::Message;
 use proto::status::EtcdError;
 use raft_proto::log::command::Request;
-use raft_proto::log::{Mirror, mirror};
+use raft_proto::log::mirror;
 use store::{HashKv, Reader, Revision};
 use tokio::sync::watch as channel;
 
@@ -128,7 +128,9 @@ impl LocalMember for FollowingMember {
     async fn propose(&self, request: Request) -> follow::Result {
         let member = self.member();
         member.enable_controls(None).await?;
-        if let Request::Mirror(Mirror { part: Some(part), .. }) = &request {
+        if let Request::Mirror(mirror) = &request
+            && let Some(part) = &mirror.part
+        {
             let bytes = part.encoded_len() as u64;
             let fits = match part {
                 mirror::Part::Stage(_) => self.has_space_for(0, bytes),

@@ -176,7 +176,7 @@ impl Member {
             }
             if !self.has_alarm(self.ids.member_id, AlarmType::Nospace) {
                 tracing::warn!(quota_bytes, "the storage quota is exceeded");
-                self.raise_alarm(self.ids.member_id, AlarmType::Nospace).await?;
+                Box::pin(self.raise_alarm(self.ids.member_id, AlarmType::Nospace)).await?;
             }
             return Err(EtcdError::NoSpace.into());
         }
@@ -234,17 +234,15 @@ impl Member {
     }
 
     /// This is the only place that sets a command's header; a follower forwards it unchanged.
-    pub(super) async fn propose_with_fences(
+    pub(super) fn propose_with_fences(
         &self,
         identity: &CallerIdentity,
         caller: &Caller,
         request: command::Request,
         fence_term: u64,
         fence_index: u64,
-    ) -> Result<CommandReply, ServeError> {
-        self.check_size(&request)?;
-        let mut command = Command { header: None, request: Some(request) };
-        command.header = Some(CommandHeader {
+    ) -> impl Future<Output = Result<CommandReply, ServeError>> {
+        let header = CommandHeader {
             id: 0,
             username: identity.username.as_ref().to_owned(),
             auth_revision: identity.auth_revision,
@@ -254,11 +252,17 @@ impl Member {
             time_ms: if self.config.backup.archives.is_empty() { 0 } else { archive::now_ms() },
             author: caller.author().to_owned(),
             client: caller.client(),
-        });
+        };
+        self.submit(Command { header: Some(header), request: Some(request) })
+    }
+
+    async fn submit(&self, command: Command) -> Result<CommandReply, ServeError> {
+        command.request.iter().try_for_each(|request| self.check_size(request))?;
+        let has_author = command.header.as_ref().is_some_and(|header| !header.author.is_empty());
         let outcome = if !self.consensus.must_delegate(&command) {
             let outcome = self.consensus.propose(command).await;
             outcome.inspect(|outcome| self.publishing.assert_published(outcome.revision))
-        } else if !caller.author().is_empty() && self.full_disk().is_some() {
+        } else if has_author && self.full_disk().is_some() {
             // Only an API server names an author. Its caches have stopped with this member, so the
             // controllers that read them must not keep their Lease.
             Err(raft::ProposeError::NoLeader)

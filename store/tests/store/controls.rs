@@ -113,7 +113,7 @@ fn restore_keeps_limits_and_quotas_but_no_repair_or_source() {
     let mut session = Session::new(Arc::new(Memory::new()));
     let phase = Phase::Primary.into();
     session.apply(vec![
-        Request::Follow(FollowState { sequence: 1, phase, ..FollowState::default() }),
+        Request::Follow(Box::new(FollowState { sequence: 1, phase, ..FollowState::default() })),
         Request::Repair(Repair { sequence: 1, ..Repair::default() }),
         block("ann"),
         quota("a", 100, false),
@@ -250,10 +250,10 @@ fn export(session: &Session) -> (i64, Vec<(i64, SourceRow)>) {
 
 fn check_seeding(rounds: Vec<[Vec<Request>; 2]>) {
     let [mut source, mut copy] = [(); 2].map(|()| Session::new(Arc::new(Memory::new())));
-    let mirror = |part| Request::Mirror(Mirror { sequence: 1, part: Some(part) });
+    let mirror = |part| Request::Mirror(Box::new(Mirror { sequence: 1, part: Some(part) }));
     source.apply(vec![quota("a", 1, true), Request::Put(put("z", 1))]);
     let state = FollowState { sequence: 1, phase: Phase::Seeding.into(), ..Default::default() };
-    copy.apply(vec![quota("a", 1, true), Request::Follow(state)]);
+    copy.apply(vec![quota("a", 1, true), Request::Follow(Box::new(state))]);
     for [before, after] in rounds {
         let revision = source.apply(before).revision.0;
         source.apply_one(Request::Compaction(pb::CompactionRequest { revision, physical: false }));

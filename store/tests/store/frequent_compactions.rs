@@ -217,12 +217,15 @@ fn the_hash_of_a_store_without_keys_does_not_depend_on_the_progress_of_a_compact
 fn a_read_while_a_second_seed_discards_the_history_records_no_damage() {
     let engine = Arc::new(OvertakenEngine::default());
     let mut session = Session::new(engine.clone());
-    let mirror = |part| Request::Mirror(Mirror { sequence: 1, part: Some(part) });
+    let mirror = |part| Request::Mirror(Box::new(Mirror { sequence: 1, part: Some(part) }));
     let state = FollowState { sequence: 1, phase: Phase::Seeding.into(), ..Default::default() };
     let kv = KeyValue { create_revision: 2, mod_revision: 2, version: 1, ..Default::default() };
     let event = Event { kv: Some(KeyValue { key: "key/0".into(), ..kv }), ..Default::default() };
     let events = Part::Events(MirroredEvents { events: vec![event] });
-    assert_eq!(session.apply(vec![Request::Follow(state), mirror(events)]).revision, Revision(2));
+    assert_eq!(
+        session.apply(vec![Request::Follow(Box::new(state)), mirror(events)]).revision,
+        Revision(2)
+    );
 
     engine.early_reader.get_or_init(|| session.reader());
     session.apply_one(mirror(Part::Reset(9))).result.expect("the history is discarded");

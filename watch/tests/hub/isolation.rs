@@ -209,7 +209,7 @@ fn a_watch_from_the_compacted_revision_of_an_incomplete_copy_is_canceled() {
     let mut store = Store::open(Arc::new(Memory::new()), StoreOptions::default()).expect("opens");
     let seeding = FollowState { sequence: 1, phase: Phase::Seeding.into(), ..Default::default() };
     let reset = Mirror { sequence: 1, part: Some(Part::Reset(5)) };
-    let commands = [Request::Follow(seeding), Request::Mirror(reset)]
+    let commands = [Request::Follow(Box::new(seeding)), Request::Mirror(Box::new(reset))]
         .map(|request| Command { header: None, request: Some(request) });
     let batch = Batch { state_machine_version: 1, commands: commands.into() };
     store.apply(LogId { term: 1, index: 1 }, &batch, ResponseMode::Skip).expect("memory works");

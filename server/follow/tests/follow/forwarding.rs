@@ -54,7 +54,7 @@ async fn write_is_not_forwarded_with_a_permission_that_has_ended_before_the_read
     let part = Some(mirror::Part::Users(users));
     standby
         .store
-        .apply(Request::Mirror(Mirror { sequence: standby.state().sequence, part }))
+        .apply(Request::Mirror(Box::new(Mirror { sequence: standby.state().sequence, part })))
         .unwrap();
     let put = Request::Put(PutRequest { key: "new".into(), ..Default::default() });
     let error = standby.follower.forward(&put, AuthCaller::default()).await.map(drop).unwrap_err();

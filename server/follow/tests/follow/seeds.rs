@@ -98,7 +98,7 @@ async fn resume_continues_a_seed_that_an_alarm_has_stopped() {
         alarm: "the hashes differ".to_owned(),
         ..standby.state()
     };
-    standby.store.apply(Request::Follow(stopped)).unwrap();
+    standby.store.apply(Request::Follow(Box::new(stopped))).unwrap();
     assert_eq!(standby.command(Action::Resume, false).await, Ok(()));
     standby.run().await;
     assert!(standby.has("new"));

@@ -8,9 +8,9 @@ use parking_lot::Mutex;
 use proto::admin::follow_request::Action;
 use proto::admin::{FollowRequest, FollowSource, FollowState};
 use proto::etcdserverpb::RangeRequest;
+use raft_proto::log::StateMachineVersion;
 use raft_proto::log::command::Request;
 use raft_proto::log::mirror::Part;
-use raft_proto::log::{Mirror, StateMachineVersion};
 use store::limits::SUCCESSION_VERSION;
 use store::{HashKv, Revision};
 use tokio::sync::watch;
@@ -102,7 +102,7 @@ impl Standby {
     pub(crate) fn raise_alarm(&self) {
         let state = self.state();
         let next = FollowState { sequence: state.sequence + 1, alarm: "diverged".into(), ..state };
-        self.store.apply(Request::Follow(next)).expect("the state is current");
+        self.store.apply(Request::Follow(Box::new(next))).expect("the state is current");
     }
 
     pub(crate) fn state(&self) -> FollowState {
@@ -146,8 +146,8 @@ impl LocalMember for OnlyMember {
     }
 
     async fn propose(&self, request: Request) -> Result {
-        if let Request::Mirror(Mirror { part: Some(Part::Stage(_) | Part::Install(_)), .. }) =
-            &request
+        if let Request::Mirror(mirror) = &request
+            && let Some(Part::Stage(_) | Part::Install(_)) = mirror.part
         {
             // The import takes long enough for the other tasks to see it unfinished.
             pass(Duration::from_secs(1)).await;

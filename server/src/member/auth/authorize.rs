@@ -77,7 +77,7 @@ impl Member {
     ) -> Result<CallerIdentity, ServeError> {
         match self.authorize(caller, call).await {
             Err(ServeError::Etcd(rejection)) if may_be_stale(rejection) => {
-                self.read_index().await?;
+                Box::pin(self.read_index()).await?;
                 self.authorize(caller, call).await
             }
             decided => decided,
@@ -164,7 +164,7 @@ impl Member {
                 // index. Order: the store's own index advances before the token is recorded; the
                 // applied index used here advances afterwards.
                 if index > self.consensus().metrics().applied_index {
-                    self.read_index().await?;
+                    Box::pin(self.read_index()).await?;
                 }
                 let name = self.simple_tokens().user_of(token);
                 Ok(User::Named(name.ok_or(EtcdError::InvalidAuthToken)?))
