@@ -5,6 +5,8 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::RandomState;
+
 /// The name of the row with the load of all names that have no row of their own.
 pub(crate) const OTHERS: &[u8] = b"(others)";
 pub(crate) const ROWS_MAX: usize = 1024;
@@ -48,9 +50,11 @@ impl Usage {
     }
 }
 
+type WeightedRow = (f64, (Box<[u8]>, Usage));
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UsageTable {
-    pub(crate) rows: HashMap<Box<[u8]>, Usage>,
+    pub(crate) rows: HashMap<Box<[u8]>, Usage, RandomState>,
 }
 
 impl UsageTable {
@@ -74,12 +78,17 @@ impl UsageTable {
     pub(crate) fn take_heaviest(&mut self, count: usize) -> Vec<(Box<[u8]>, Usage)> {
         let mut total = Usage::default();
         self.rows.values().for_each(|row| total.add(*row));
+        let heavier_first =
+            |a: &WeightedRow, b: &WeightedRow| b.0.total_cmp(&a.0).then_with(|| a.1.0.cmp(&b.1.0));
         let mut others = self.rows.remove(OTHERS);
         let mut rows = Vec::from_iter(self.rows.drain().map(|row| (row.1.weight(&total), row)));
-        rows.sort_unstable_by(|a, b| b.0.total_cmp(&a.0).then_with(|| a.1.0.cmp(&b.1.0)));
-        for (_, (_, light)) in rows.drain(count.min(rows.len())..) {
-            others.get_or_insert_default().add(light);
+        if count < rows.len() {
+            rows.select_nth_unstable_by(count, heavier_first);
+            for (_, (_, light)) in rows.drain(count..) {
+                others.get_or_insert_default().add(light);
+            }
         }
+        rows.sort_unstable_by(heavier_first);
         rows.into_iter().map(|(_, row)| row).chain(others.map(|sum| (OTHERS.into(), sum))).collect()
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a record never shows a value, a password or a token.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -42,7 +42,7 @@ pub(crate) struct CallRecord {
     details: Mutex<Details>,
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Default)]
 struct Details {
     user: Option<Arc<str>>,
     key: Bytes,
@@ -66,8 +66,10 @@ impl CallRecord {
 
     /// Calls `count` with the call's name in each of the [`DIMENSIONS`].
     pub(crate) fn with_names<T>(&self, count: impl FnOnce(&[&[u8]]) -> T) -> T {
-        let Details { user, key, .. } = self.details.lock().clone();
-        let address = self.origin.remote.map(|remote| remote.ip().to_canonical().to_string());
+        let details = self.details.lock();
+        let (user, key) = (details.user.clone(), details.key.clone());
+        drop(details);
+        let address = self.origin.remote.map(|remote| format_host(remote.ip()));
         let prefix = match first_segments(&key, 2) {
             [] if !key.is_empty() => b"(none)",
             prefix => prefix,
@@ -145,5 +147,35 @@ impl CallRecord {
         let fields: Vec<_> =
             fields.map(|(name, key)| format!("{name}:\"{}\"", escape_for_log(key))).collect();
         fields.join(" ")
+    }
+}
+
+/// Formats a client's address. Every call needs this, and `Display` is slow for IPv4.
+fn format_host(address: IpAddr) -> String {
+    let IpAddr::V4(address) = address.to_canonical() else { return address.to_string() };
+    let mut text = String::with_capacity("255.255.255.255.".len());
+    for octet in address.octets() {
+        let units = [100, 10, 1].into_iter().filter(|unit| octet >= *unit || *unit == 1);
+        text.extend(units.map(|unit| char::from(b'0' + octet / unit % 10)));
+        text.push('.');
+    }
+    text.pop();
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+
+    use super::*;
+
+    #[test]
+    fn hosts_are_formatted_in_their_canonical_form() {
+        for octet in 0..=u8::MAX {
+            let address = Ipv4Addr::new(octet, 0, !octet, octet);
+            assert_eq!(format_host(address.into()), address.to_string());
+            assert_eq!(format_host(address.to_ipv6_mapped().into()), address.to_string());
+        }
+        assert_eq!(format_host(Ipv6Addr::LOCALHOST.into()), "::1");
     }
 }

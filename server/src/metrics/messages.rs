@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The size of the prefix of a gRPC message: a compression flag and a four-byte length.
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// The number and total size of one method's messages in one direction.
 #[derive(Debug, Default)]

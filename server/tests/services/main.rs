@@ -23,6 +23,7 @@ mod slow_clients;
 mod snapshot;
 mod stale_reads;
 mod support;
+mod unary_framing;
 mod upkeep;
 mod watch;
 mod watch_permissions;

@@ -7,3 +7,4 @@ pub(crate) mod response;
 pub(crate) mod router;
 mod service_table;
 mod throttle;
+mod unary;

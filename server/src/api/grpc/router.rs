@@ -31,6 +31,10 @@ use crate::metrics::calls::Calls;
 /// too.
 const EXPIRED_TIMEOUT_MAX: Duration = Duration::from_micros(1);
 
+// A lookup by text would validate the name again in every call.
+const CLIENT_API_VERSION: HeaderName = HeaderName::from_static(metadata::CLIENT_API_VERSION);
+const SUCCESSOR: HeaderName = HeaderName::from_static(metadata::SUCCESSOR);
+
 /// The user name claimed by an in-process caller, which is trusted like a verified certificate.
 #[derive(Clone)]
 pub(crate) struct InProcessUser(pub(crate) Arc<str>);
@@ -89,8 +93,9 @@ impl Grpc {
         if self.member.is_learner() && !counts.method.is_served_by_learners() {
             return DispatchFuture::rejected(status(EtcdError::NotSupportedForLearner), Some(call));
         }
-        self.count_client(request.headers(), counts.method.call_type);
-        let checked = self.check_metadata(request.headers());
+        let version = request.headers().get(CLIENT_API_VERSION);
+        self.count_client(version, counts.method.call_type);
+        let checked = self.check_metadata(version, request.headers());
         if let Err(rejection) = checked.and_then(|()| agree_on_encoding(request.headers_mut())) {
             return DispatchFuture::rejected(rejection, Some(call));
         }
@@ -98,14 +103,14 @@ impl Grpc {
         // open. A unary call skips this work while authentication is off, unless it is a replay.
         if self.member.reader().auth_enabled()
             || counts.method.call_type != CallType::Unary
-            || request.headers().contains_key(proto::metadata::SUCCESSOR)
+            || request.headers().contains_key(SUCCESSOR)
         {
             let name = self.common_name(&request);
             let caller = Caller::from_headers(request.headers(), name.as_ref());
             request.extensions_mut().insert(caller);
         }
         call.throttle = Throttle::new(&self.member, counts.method, request.extensions());
-        let response_future = self.services.call(counts.method.service, request);
+        let response_future = self.services.call(counts.method, request);
         DispatchFuture::Grpc { response_future, call: Some(call), deadline }
     }
 
@@ -122,8 +127,7 @@ impl Grpc {
         Some(Arc::clone(&presented.common_name))
     }
 
-    fn count_client(&self, headers: &HeaderMap, call_type: CallType) {
-        let version = headers.get(metadata::CLIENT_API_VERSION);
+    fn count_client(&self, version: Option<&HeaderValue>, call_type: CallType) {
         let version = version.and_then(|version| version.to_str().ok());
         self.member.metrics().clients.record_request(version, call_type == CallType::Unary);
     }
@@ -131,8 +135,12 @@ impl Grpc {
     /// Validates the request metadata. Compat: like etcd's interceptors, rejects a client API
     /// version that is not valid UTF-8, and rejects a call with `hasleader` while there is no
     /// leader.
-    fn check_metadata(&self, headers: &HeaderMap) -> Result<(), Status> {
-        if let Some(version) = headers.get(metadata::CLIENT_API_VERSION)
+    fn check_metadata(
+        &self,
+        version: Option<&HeaderValue>,
+        headers: &HeaderMap,
+    ) -> Result<(), Status> {
+        if let Some(version) = version
             && std::str::from_utf8(version.as_bytes()).is_err()
         {
             return Err(status(EtcdError::InvalidClientApiVersion));
@@ -147,9 +155,8 @@ impl Grpc {
 /// Selects the response encoding. Compat: grpc-go compresses a response only if the request was
 /// compressed; tonic would compress for every client that accepts it.
 fn agree_on_encoding(headers: &mut HeaderMap) -> Result<(), Status> {
-    const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
     const ACCEPTED: HeaderName = HeaderName::from_static("grpc-accept-encoding");
-    match headers.get(ENCODING).map(HeaderValue::as_bytes) {
+    match headers.get(grpc_go::GRPC_ENCODING).map(HeaderValue::as_bytes) {
         None | Some(b"identity") => drop(headers.remove(ACCEPTED)),
         Some(b"gzip") => drop(headers.insert(ACCEPTED, HeaderValue::from_static("gzip"))),
         Some(other) => {

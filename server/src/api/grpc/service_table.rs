@@ -18,6 +18,7 @@ use tonic::codegen::BoxFuture;
 use tonic_health::pb::health_server::HealthServer;
 use tower::Service as _;
 
+use super::unary::KvCalls;
 use crate::api::services::admin::AdminService;
 use crate::api::services::{
     AuthService, ClusterService, ElectionService, HealthService, KvService, LeaseService,
@@ -25,11 +26,11 @@ use crate::api::services::{
 };
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::member::Member;
-use crate::methods::Service;
+use crate::methods::{Method, Service};
 
 /// All services of the client port.
 pub(crate) struct Services {
-    kv: KvServer<KvService>,
+    kv: Arc<KvCalls>,
     watch: WatchServer<WatchService>,
     lease: LeaseServer<LeaseService>,
     cluster: ClusterServer<ClusterService>,
@@ -81,7 +82,11 @@ impl Services {
         let member = || Arc::clone(member);
         let bytes_max = member().config().max_request_bytes + REQUEST_OVERHEAD_BYTES;
         Services {
-            kv: bounded!(KvServer::new(KvService(member())), bytes_max),
+            kv: Arc::new(KvCalls {
+                handlers: KvService(member()),
+                generated: bounded!(KvServer::new(KvService(member())), bytes_max),
+                request_bytes_max: bytes_max,
+            }),
             watch: bounded!(WatchServer::new(WatchService(member())), bytes_max),
             lease: bounded!(LeaseServer::new(LeaseService(member())), bytes_max),
             cluster: bounded!(ClusterServer::new(ClusterService(member())), bytes_max),
@@ -100,11 +105,11 @@ impl Services {
     /// Hands a request to its service. Only that service's handle is cloned.
     pub(crate) fn call(
         &self,
-        service: Service,
+        method: &Method,
         request: Request<Body>,
     ) -> BoxFuture<Response<Body>, Infallible> {
-        match service {
-            Service::Kv => self.kv.clone().call(request),
+        match method.service {
+            Service::Kv => self.kv.call(method, request),
             Service::Watch => self.watch.clone().call(request),
             Service::Lease => self.lease.clone().call(request),
             Service::Cluster => self.cluster.clone().call(request),

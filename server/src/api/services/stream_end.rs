@@ -1,7 +1,7 @@
 //! Detects when the server must end a stream that the client still uses: the member is stopping, or
 //! there is no leader.
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use proto::metadata;
 use proto::status::EtcdError;
 use tokio::sync::watch as channel;
@@ -45,7 +45,8 @@ impl StreamEnd {
 /// Returns whether the caller requires a leader, so that the call must be rejected while there is
 /// none.
 pub(crate) fn requires_leader(headers: &HeaderMap) -> bool {
+    const REQUIRE_LEADER: HeaderName = HeaderName::from_static(metadata::REQUIRE_LEADER);
     headers
-        .get(metadata::REQUIRE_LEADER)
+        .get(REQUIRE_LEADER)
         .is_some_and(|value| value.as_bytes() == metadata::REQUIRE_LEADER_ON.as_bytes())
 }
