@@ -235,7 +235,7 @@ const GRPC: &[BadInputRow] = &[
          two messages; an invalid or expired deadline; a health check of an unknown service",
         "the same HTTP status, gRPC code and message as etcd returns; a frame that is truncated \
          within its first five bytes gets `UNKNOWN: unexpected EOF`, and a request without any \
-         frame gets `UNKNOWN: EOF`",
+         frame, or with only those five bytes, gets `UNKNOWN: EOF`",
         "HashKV; memory: 48 MiB",
         &[
             "a frame with a flag of 7",
