@@ -160,8 +160,9 @@ pub(crate) fn tables() -> String {
          with `--metrics basic`. Durations of ranges, hashes, snapshots and defragmentation \
          cover\n\
          the whole call.\n\
-         Committed and applied proposals are counted from the member's start, and compressed\n\
-         messages by their compressed size. Engram's own series start with `engram_`.\n\n\
+         Committed and applied proposals are counted from the member's start. Compressed\n\
+         and rejected gRPC calls are [counted differently](differences.md). Engram's own series\n\
+         start with `engram_`.\n\n\
          | series of etcd | mixin | state | note |\n\
          |---|---|---|---|\n",
     );
