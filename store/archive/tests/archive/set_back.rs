@@ -228,3 +228,24 @@ fn the_records_of_two_branches_do_not_multiply_at_each_gap() {
     let records = Vec::from_iter(all.iter().map(|it| it.head.predecessors.len()));
     assert!(records.iter().all(|count| *count < all.len()), "{records:?}");
 }
+
+#[test]
+fn a_copy_that_began_together_with_the_original_does_not_prune_it_after_a_restart() {
+    let world = World::default();
+    let [original, copy] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&original, settings()));
+    (0..2).for_each(|_| original.lose_changes());
+    copy.lose_changes();
+    copy.can_snapshot.store(false, Ordering::Relaxed);
+    // On a full volume, both writers list the archive before either has stored a head.
+    world.bucket.limit_size(Some(world.bucket.bytes()));
+    let [writer, old_writer] = [&copy, &original].map(|it| world.start(it, settings()));
+    world.bucket.limit_size(None);
+    world.step(&writer, MINUTE);
+    world.archive(&original, &old_writer, "old");
+    [old_writer, writer].into_iter().for_each(stop);
+    (0..20).for_each(|_| copy.lose_changes());
+    copy.can_snapshot.store(true, Ordering::Relaxed);
+    world.archive_every((&copy, &world.start(&copy, settings())), DAY, 9);
+    assert_ends(&world, &["old", "filler"]);
+}
