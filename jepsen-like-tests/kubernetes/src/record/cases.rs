@@ -20,7 +20,8 @@ use super::fixtures::CaseFixtures;
 use super::responses::{ComparedPart, body, compare, format_response};
 use super::server::CaseServer;
 use super::user::{CaseUser, JSON};
-use crate::client::ApiHttpResponse;
+use super::watches::{await_events, await_status};
+use crate::client::{ApiHttpResponse, WatchStream};
 use crate::pause::pause;
 use crate::webhook_server::Reply;
 
@@ -122,6 +123,7 @@ struct CaseSender<'a, 'p> {
     /// A file's name and a document: a key and claims, or a configuration file and its content.
     template: (String, Value),
     collection_paths: HashMap<String, String>,
+    watches: HashMap<String, WatchStream>,
 }
 
 impl<'a, 'p> CaseSender<'a, 'p> {
@@ -135,6 +137,7 @@ impl<'a, 'p> CaseSender<'a, 'p> {
             base: None,
             template: Default::default(),
             collection_paths: HashMap::new(),
+            watches: HashMap::new(),
         }
     }
 
@@ -212,9 +215,49 @@ impl<'a, 'p> CaseSender<'a, 'p> {
                     .webhook
                     .set_reply(path, Reply::Response(serde_json::from_str(response)?));
             }
+            _ => return self.run_cache_setup(word, rest).await,
+        }
+        Ok(true)
+    }
+
+    /// Runs a line that opens a watch or acts on the store. Returns false for any other line.
+    async fn run_cache_setup(&mut self, word: &str, rest: &str) -> Result<bool> {
+        let (store, (name, rest)) = (&self.server.store, split_word(rest));
+        match word {
+            "open" => _ = self.watches.insert(name.to_owned(), self.open_watch(rest).await?),
+            "store" => _ = store.write(name, rest).await?,
+            "compact" => store.compact().await?,
+            "disconnect" => store.disconnect(),
+            "reconnect" => store.reconnect(),
             _ => return Ok(false),
         }
         Ok(true)
+    }
+
+    async fn open_watch(&self, path: &str) -> Result<WatchStream> {
+        self.server.side.client.watch(&self.absolute_path(path), &[]).await
+    }
+
+    /// Runs a case that waits for a status code, or for the events of a new or an open watch.
+    async fn run_wait(
+        &self,
+        word: &str,
+        rest: &str,
+        part: ComparedPart<'_>,
+    ) -> Result<Vec<String>> {
+        let (number, target) = split_word(rest);
+        let fields = if let ComparedPart::Fields(fields) = part { fields } else { "metadata.name" };
+        match word {
+            "watch" => await_events(&self.open_watch(target).await?, number.parse()?, fields).await,
+            "events" => {
+                let stream = self.watches.get(target).context("no such watch is open")?;
+                await_events(stream, number.parse()?, fields).await
+            }
+            _ => {
+                let (client, path) = (&self.server.side.client, self.absolute_path(target));
+                Ok(vec![await_status(client, number.parse()?, &path).await?.to_string()])
+            }
+        }
     }
 
     async fn set_variable(&mut self, line: &str) -> Result<()> {
@@ -297,6 +340,9 @@ impl<'a, 'p> CaseSender<'a, 'p> {
             ("review", changes) => {
                 let review = json!({"spec": {"token": self.sign(changes)?}});
                 send_json(&self.server.side.client, "POST", TOKEN_REVIEWS, Some(&review)).await?
+            }
+            (word @ ("watch" | "events" | "await"), rest) => {
+                return Ok((self.run_wait(word, rest, part).await?, false));
             }
             ("logged", name) => self.read_last_line(name)?,
             ("start", rest) => return Ok((vec![self.try_start(rest).await?], true)),

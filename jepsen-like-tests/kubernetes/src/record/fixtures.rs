@@ -39,7 +39,9 @@ impl CaseFixtures {
             issuer_key: rcgen::KeyPair::generate()?.serialize_pem(),
             fingerprint: None,
         };
-        fixtures.set("webhook", fixtures.webhook.url());
+        let url = fixtures.webhook.url();
+        fixtures.set("webhook-port", url.rsplit(':').next().unwrap_or_default().to_owned());
+        fixtures.set("webhook", url);
         fixtures.set("ca", identity.ca_bundle);
         fixtures.set("ca-json", json!(fixtures.webhook_ca).to_string());
         Ok(fixtures)

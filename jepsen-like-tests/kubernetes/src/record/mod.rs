@@ -6,7 +6,9 @@ mod changes;
 mod fixtures;
 mod responses;
 mod server;
+mod store;
 mod user;
+mod watches;
 
 use std::path::{Path, PathBuf};
 

@@ -12,10 +12,11 @@ use tempfile::TempDir;
 use super::RecordingMode;
 use super::cases::split_word;
 use super::fixtures::CaseFixtures;
+use super::store::CaseStore;
 use crate::client::Client;
 use crate::pause;
 use crate::process::{Process, Programs, free_ports};
-use crate::sides::{Api, Side, Store, TOKEN, start_api, start_store_member};
+use crate::sides::{Api, Side, Store, TOKEN, start_api};
 
 const NAME: &str = "server";
 const START_TIMEOUT: Duration = Duration::from_secs(90);
@@ -25,10 +26,9 @@ pub(super) struct CaseServer<'a> {
     pub(super) side: Side,
     programs: &'a Programs,
     api: Api,
-    endpoint: String,
     flags: String,
     // Fields are dropped in order, so the store and the folder outlive the API server.
-    _store: Process,
+    pub(super) store: CaseStore,
     _folder: TempDir,
 }
 
@@ -60,13 +60,13 @@ impl<'a> CaseServer<'a> {
             RecordingMode::Replay => (Api::Engram, Store::Engram),
             RecordingMode::Record | RecordingMode::Check => (Api::Upstream, Store::Etcd),
         };
-        let ports = free_ports(2)?;
-        let store = start_store_member(programs, &folder, store, &[(ports[0], ports[1])], 0)?;
-        let endpoint = format!("http://127.0.0.1:{}", ports[0]);
+        let can_disconnect = text.lines().any(|line| line == "disconnect");
+        let store = CaseStore::start(programs, &folder, store, can_disconnect).await?;
+        let endpoint = &store.endpoint;
         let list = Vec::from_iter(flags.split_whitespace());
-        let side = Side::join(programs, root.path(), NAME, api, Vec::new(), &endpoint, &list).await;
-        let side = side.with_context(|| format!("the store's log:\n{}", store.tail()))?;
-        Ok(Self { side, programs, api, endpoint, flags, _store: store, _folder: root })
+        let side = Side::join(programs, root.path(), NAME, api, Vec::new(), endpoint, &list).await;
+        let side = side.with_context(|| format!("the store's log:\n{}", store.process.tail()))?;
+        Ok(Self { side, programs, api, flags, store, _folder: root })
     }
 
     /// Returns the path of a file in the server's working directory.
@@ -104,7 +104,7 @@ impl<'a> CaseServer<'a> {
 
     fn spawn(&self, port: u16, flags: &str) -> Result<Process> {
         let flags = Vec::from_iter(flags.split_whitespace());
-        start_api(self.programs, &self.side.folder, self.api, &self.endpoint, port, &flags)
+        start_api(self.programs, &self.side.folder, self.api, &self.store.endpoint, port, &flags)
     }
 }
 
