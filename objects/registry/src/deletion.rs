@@ -163,6 +163,8 @@ fn shorten_grace_period(object: &mut Value, requested: Option<i64>, now: Timesta
     if left == 0 {
         return GraceStep::None;
     }
+    // Compat: old versions of Kubernetes stored negative periods, which count as one second.
+    let left = left.max(1);
     let Some(mut seconds) = requested.filter(|requested| *requested < left) else {
         return GraceStep::Pending;
     };
