@@ -33,7 +33,7 @@ pub(super) fn handle(
             component["apiVersion"] = "v1".into();
             shaper.single(&component, form, Headers::Shown)?
         }
-        Some(name) => return Err(Status::not_found("", "componentstatuses", name)),
+        Some(name) => return Err(Status::not_found("", "componentstatus", name)),
     };
     let mut response = response::document(StatusCode::OK, form, &document);
     warn(&mut response, &["v1 ComponentStatus is deprecated in v1.19+".to_owned()]);
