@@ -43,10 +43,9 @@ pub(crate) async fn handle(
     request: &ResourceRequest<'_>,
     form: ResponseForm,
 ) -> Result<HttpResponse, Status> {
-    let mut pairs = info.query.pairs().to_vec();
-    // The legacy `/watch/` path requests a watch without the `watch` parameter.
-    pairs.insert(0, ("watch".to_owned(), "true".to_owned()));
-    let options = ListOptions::from_query(&pairs)?;
+    // Compat: on the legacy `/watch/` path without the `watch` parameter, the options have the
+    // defaults and the rules of a list.
+    let options = ListOptions { watch: true, ..ListOptions::from_query(info.query.pairs())? };
     let media = match form.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
         _ => "application/json",
