@@ -61,6 +61,8 @@ impl<'a> ListPlan<'a> {
             _ => String::new(),
         };
         let version = query.resource_version.as_deref();
+        // Compat: a list with `resourceVersion=0` ignores the limit and returns all objects.
+        let limit = if version == Some("0") { 0 } else { query.limit };
         if let Some(token) = &query.continue_token {
             let token = ContinueToken::decode(token)?;
             if !matches!(version, None | Some("" | "0")) {
@@ -69,13 +71,7 @@ impl<'a> ListPlan<'a> {
                 ));
             }
             let consistency = token.revision.map_or(ListState::Newest, ListState::Exact);
-            return Ok(ListPlan {
-                query,
-                consistency,
-                scope,
-                start: token.start,
-                limit: query.limit,
-            });
+            return Ok(ListPlan { query, consistency, scope, start: token.start, limit });
         }
         let revision = parse_resource_version(version).map_err(|_| {
             let text = invalid_resource_version(version.unwrap_or_default());
@@ -90,8 +86,6 @@ impl<'a> ListPlan<'a> {
             None if query.limit > 0 && revision != Revision::NONE => ListState::Exact(revision),
             None | Some(Match::NotOlderThan) => ListState::NotOlder(revision),
         };
-        // Compat: a list with `resourceVersion=0` ignores the limit and returns all objects.
-        let limit = if version == Some("0") { 0 } else { query.limit };
         Ok(ListPlan { query, consistency, scope, start: String::new(), limit })
     }
 
