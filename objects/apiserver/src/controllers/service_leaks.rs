@@ -1,10 +1,11 @@
 //! Frees cluster IPs and node ports that no Service uses. They leak when a server or the store
 //! fails between writing a Service and writing its `IPAddress` or node ports. Also restores the
-//! allocations that a Service lacks, for example after a user has deleted its `IPAddress`.
+//! allocations that a Service lacks, for example after a user has deleted or changed its
+//! `IPAddress`.
 //!
-//! Invariant: an address is freed only after it has had no Service for the maximum duration of a
-//! request, and only after the store has confirmed this. The clocks of other servers are never
-//! used.
+//! Invariant: the address of a Service is freed only after it has been unused for the maximum
+//! duration of a request, and only after the store has confirmed this. The clocks of other servers
+//! are never used.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -13,7 +14,9 @@ use std::time::Duration;
 use api_base::status::Status;
 use api_storage::storage::Revision;
 use registry::{Registry, object};
-use resources::core::service::addresses::{ServiceAddresses, claim, free};
+use resources::core::service::addresses::{
+    ServiceAddresses, claim, free, has_service_parent, is_allocation_of, is_managed, reclaim,
+};
 use resources::core::service::node_ports::{replace_ports_at, taken_ports};
 use schema::Value;
 
@@ -58,20 +61,24 @@ impl UnusedAddresses {
         let used: HashSet<String> =
             services.iter().flat_map(|it| ServiceAddresses::of(it).addresses).collect();
         let addresses = registry.list_cached(ADDRESSES, None).await?;
-        let allocated: HashSet<_> = addresses.iter().map(|it| object::text(it, "name")).collect();
+        let allocated: HashMap<_, _> =
+            addresses.iter().map(|it| (object::text(it, "name"), it)).collect();
         for service in &services {
-            if ServiceAddresses::of(service).addresses.iter().any(|it| !allocated.contains(&**it)) {
+            let is_intact = |address: &String| {
+                allocated.get(address.as_str()).is_some_and(|it| is_allocation_of(it, service))
+            };
+            if !ServiceAddresses::of(service).addresses.iter().all(is_intact) {
                 restore_addresses(registry, service).await?;
             }
         }
         for address in addresses {
-            let manager = &address["metadata"]["labels"]["ipaddress.kubernetes.io/managed-by"];
-            if manager != "ipallocator.k8s.io" || used.contains(object::text(&address, "name")) {
+            if !is_managed(&address) || used.contains(object::text(&address, "name")) {
                 continue;
             }
             let [name, uid] = ["name", "uid"].map(|field| object::text(&address, field));
             let passes = before.get(uid).map_or(1, |passes| passes + 1);
-            if passes < PASSES_UNUSED {
+            // No request can be about to store a Service for an address with another parent.
+            if passes < PASSES_UNUSED && has_service_parent(&address) {
                 self.0.insert(uid.to_owned(), passes);
             } else if free(registry, name, |it| object::text(it, "uid") == uid).await? {
                 tracing::info!(address = name, "freed a cluster address that no Service has");
@@ -81,8 +88,8 @@ impl UnusedAddresses {
     }
 }
 
-/// Creates the missing `IPAddress` objects of a Service. Reads the Service from the store again,
-/// because the cache may be stale.
+/// Creates or corrects the `IPAddress` objects of a Service. Reads the Service from the store
+/// again, because the cache may be stale.
 async fn restore_addresses(registry: &Registry, cached: &Value) -> Result<(), Status> {
     let Some(services) = registry.resource("", "v1", "services") else { return Ok(()) };
     let (namespace, name) = (object::text(cached, "namespace"), object::text(cached, "name"));
@@ -90,7 +97,9 @@ async fn restore_addresses(registry: &Registry, cached: &Value) -> Result<(), St
         return Ok(());
     };
     for address in ServiceAddresses::of(&service.value).addresses {
-        if claim(registry, &service.value, &address).await? {
+        if claim(registry, &service.value, &address).await?
+            || reclaim(registry, &service.value, &address).await?
+        {
             tracing::info!(address, "restored the allocation of a cluster address");
         }
     }

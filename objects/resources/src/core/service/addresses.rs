@@ -23,6 +23,10 @@ use super::ranges::{candidates, open_ranges};
 use super::service_type::{may_have_ports, wants_health_port};
 use super::{ip_families, reject};
 
+const FAMILY_LABEL: &str = "ipaddress.kubernetes.io/ip-family";
+const MANAGER_LABEL: &str = "ipaddress.kubernetes.io/managed-by";
+const MANAGER: &str = "ipallocator.k8s.io";
+
 /// The cluster addresses and node ports of a service.
 #[derive(Debug, Default, PartialEq)]
 pub struct ServiceAddresses {
@@ -221,6 +225,19 @@ pub async fn claim(registry: &Registry, service: &Value, address: &str) -> Resul
     };
     let key = resource.key("", address);
     let failed = |error| errors::from_storage_error(&resource, "create", &error);
+    let bytes = encode_allocation(registry, &resource, service, address)?;
+    let written =
+        registry.store_for(&key).create(&key, bytes.into(), None).await.map_err(failed)?;
+    Ok(matches!(written, WriteOutcome::Done { .. }))
+}
+
+/// Returns the stored form of a new `IPAddress` object.
+fn encode_allocation(
+    registry: &Registry,
+    resource: &ServedResource,
+    service: &Value,
+    address: &str,
+) -> Result<Vec<u8>, Status> {
     let object = json!({
         "apiVersion": resource.stored_api_version(),
         "kind": resource.kind(),
@@ -229,8 +246,8 @@ pub async fn claim(registry: &Registry, service: &Value, address: &str) -> Resul
             "uid": registry.seams().uid(),
             "creationTimestamp": registry.seams().now_text(),
             "labels": {
-                "ipaddress.kubernetes.io/ip-family": IpFamily::of_text(address).map(IpFamily::name),
-                "ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io",
+                FAMILY_LABEL: IpFamily::of_text(address).map(IpFamily::name),
+                MANAGER_LABEL: MANAGER,
             },
         },
         "spec": {"parentRef": {
@@ -239,10 +256,59 @@ pub async fn claim(registry: &Registry, service: &Value, address: &str) -> Resul
             "name": object::text(service, "name"),
         }},
     });
-    let bytes = serde_json::to_vec(&object).map_err(Status::internal)?;
+    serde_json::to_vec(&object).map_err(Status::internal)
+}
+
+/// Rewrites the `IPAddress` object of a Service's address if it has the wrong labels or parent.
+/// Returns whether it was rewritten. An address that another Service also uses stays with that one.
+pub async fn reclaim(registry: &Registry, service: &Value, address: &str) -> Result<bool, Status> {
+    let addresses = registry.resource("networking.k8s.io", "v1", "ipaddresses");
+    let Some((resource, services)) = addresses.zip(registry.resource("", "v1", "services")) else {
+        return Ok(false);
+    };
+    // Order: read the allocation before the Services. If the Service has just released the address,
+    // the allocation may belong to another Service that is not stored yet.
+    let Some(current) = registry.get_latest(&resource, "", address).await? else {
+        return Ok(false);
+    };
+    let uses_address = async |(namespace, name): (&str, &str)| {
+        let found = registry.get_latest(&services, namespace, name).await?;
+        let used = found.map(|it| ServiceAddresses::of(&it.value)).unwrap_or_default();
+        Ok::<_, Status>(used.addresses.iter().any(|it| it == address))
+    };
+    let (owner, own) = (owner_of(&current.value), identity_of(service));
+    if is_allocation_of(&current.value, service)
+        || !uses_address(own).await?
+        || (has_service_parent(&current.value) && owner != own && uses_address(owner).await?)
+    {
+        return Ok(false);
+    }
+    let key = resource.key("", address);
+    let bytes = encode_allocation(registry, &resource, service, address)?;
+    let written = registry.store_for(&key).replace(&key, current.revision, bytes.into(), None);
     let written =
-        registry.store_for(&key).create(&key, bytes.into(), None).await.map_err(failed)?;
+        written.await.map_err(|it| errors::from_storage_error(&resource, "update", &it))?;
     Ok(matches!(written, WriteOutcome::Done { .. }))
+}
+
+/// Returns whether an `IPAddress` has the parent and the labels that [`claim`] gives it.
+pub fn is_allocation_of(allocation: &Value, service: &Value) -> bool {
+    let family = IpFamily::of_text(object::text(allocation, "name")).map(IpFamily::name);
+    has_service_parent(allocation)
+        && owner_of(allocation) == identity_of(service)
+        && is_managed(allocation)
+        && allocation["metadata"]["labels"][FAMILY_LABEL].as_str() == family
+}
+
+/// Returns whether an `IPAddress` is labelled as an allocation of the API servers.
+pub fn is_managed(allocation: &Value) -> bool {
+    allocation["metadata"]["labels"][MANAGER_LABEL] == MANAGER
+}
+
+/// Returns whether the parent of an `IPAddress` is a Service, which need not exist.
+pub fn has_service_parent(allocation: &Value) -> bool {
+    text(allocation, "spec.parentRef.group").is_empty()
+        && text(allocation, "spec.parentRef.resource") == "services"
 }
 
 /// Releases the cluster IPs and node ports of the Service `gone`, except those that the Service
