@@ -30,6 +30,13 @@ const OWN_ACCOUNTS: [(&str, &str, &str); 3] = [
     ("engram-scheduler-volumes", "engram-scheduler", "system:volume-scheduler"),
     ("engram-simulated-nodes", "engram-simulated-nodes", "system:node"),
 ];
+/// The default objects that were split off older ones, as (kind, name, name of the older object).
+const SPLIT_OFF: [(&str, &str, &str); 4] = [
+    ("ClusterRole", "system:aggregate-to-admin", "admin"),
+    ("ClusterRole", "system:aggregate-to-edit", "edit"),
+    ("ClusterRole", "system:aggregate-to-view", "view"),
+    ("ClusterRoleBinding", "system:public-info-viewer", "system:discovery"),
+];
 const AUTO_UPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// The action needed to reconcile an existing role or binding.
@@ -60,13 +67,9 @@ pub(in crate::serve) async fn reconcile(
                 json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": name});
             binding("engram:kubelet-client", &subject, "system:kubelet-api-admin")
         });
-        let objects = roles::builtin()
-            .into_iter()
-            .chain(own)
-            .chain(kubelets)
-            .map(|object| reconcile_object(&registry, object));
-        match futures::future::try_join_all(objects).await {
-            Ok(_) => return step.done(),
+        let objects = roles::builtin().into_iter().chain(own).chain(kubelets).collect();
+        match reconcile_all(&registry, objects).await {
+            Ok(()) => return step.done(),
             Err(status) => {
                 tracing::info!(error = status.message, "not all default roles are created yet");
                 tokio::time::sleep(SOON).await;
@@ -85,7 +88,39 @@ fn binding(name: &str, subject: &Value, role: &str) -> Value {
     })
 }
 
-async fn reconcile_object(registry: &Registry, wanted: Value) -> Result<(), Status> {
+async fn reconcile_all(registry: &Registry, objects: Vec<Value>) -> Result<(), Status> {
+    // Order: copy the older objects before they are reconciled.
+    for wanted in &objects {
+        inherit(registry, wanted).await?;
+    }
+    let objects = objects.into_iter().map(|object| reconcile_object(registry, object));
+    futures::future::try_join_all(objects).await.map(drop)
+}
+
+/// Creates a missing object of [`SPLIT_OFF`] from the older object. A role then keeps its rules
+/// when it becomes aggregated, and a binding grants nothing to users who were denied discovery.
+async fn inherit(registry: &Registry, wanted: &Value) -> Result<(), Status> {
+    let name = &wanted["metadata"]["name"];
+    let split = SPLIT_OFF.iter().find(|it| wanted["kind"] == it.0 && name == it.1);
+    let (Some((.., older)), Some(target)) = (split, target_of(registry, wanted)) else {
+        return Ok(());
+    };
+    if !read(registry, &target).await?.is_null() {
+        return Ok(());
+    }
+    let mut copy = read(registry, &Target { name: (*older).to_owned(), ..target }).await?;
+    if copy.is_null() || copy.get("aggregationRule").is_some() {
+        return Ok(());
+    }
+    let (labels, annotations) = (&copy["metadata"]["labels"], &copy["metadata"]["annotations"]);
+    copy["metadata"] = json!({"name": name, "labels": labels, "annotations": annotations});
+    if let Some(role) = wanted.get("roleRef") {
+        copy["roleRef"] = role.clone();
+    }
+    reconcile_object(registry, copy).await
+}
+
+fn target_of(registry: &Registry, wanted: &Value) -> Option<Target> {
     let text = |name: &str| wanted["metadata"][name].as_str().unwrap_or_default().to_owned();
     let plural = match wanted["kind"].as_str() {
         Some("ClusterRole") => "clusterroles",
@@ -93,19 +128,26 @@ async fn reconcile_object(registry: &Registry, wanted: Value) -> Result<(), Stat
         Some("ClusterRoleBinding") => "clusterrolebindings",
         _ => "rolebindings",
     };
-    let resource = registry.resource("rbac.authorization.k8s.io", "v1", plural);
-    let Some(resource) = resource else { return Ok(()) };
-    let (schema, type_id) = (Arc::clone(&resource.schema), resource.type_id);
-    let target =
-        Target { resource, namespace: text("namespace"), name: text("name"), subresource: None };
+    let resource = registry.resource("rbac.authorization.k8s.io", "v1", plural)?;
+    Some(Target { resource, namespace: text("namespace"), name: text("name"), subresource: None })
+}
+
+/// Returns an object, or null if it does not exist.
+async fn read(registry: &Registry, target: &Target) -> Result<Value, Status> {
     // The cache may miss a recent write by another server; this server's write then fails with a
     // conflict and is retried.
     let cached = GetOptions { resource_version: "0".to_owned() };
-    let existing = match registry.get(&context(), &target, &cached).await {
-        Ok(response) => serde_json::from_slice(response.body.bytes()).map_err(Status::internal)?,
-        Err(status) if status.reason == Reason::NotFound => Value::Null,
-        Err(status) => return Err(status),
-    };
+    match registry.get(&context(), target, &cached).await {
+        Ok(response) => serde_json::from_slice(response.body.bytes()).map_err(Status::internal),
+        Err(status) if status.reason == Reason::NotFound => Ok(Value::Null),
+        Err(status) => Err(status),
+    }
+}
+
+async fn reconcile_object(registry: &Registry, wanted: Value) -> Result<(), Status> {
+    let Some(target) = target_of(registry, &wanted) else { return Ok(()) };
+    let (schema, type_id) = (Arc::clone(&target.resource.schema), target.resource.type_id);
+    let existing = read(registry, &target).await?;
     let input = |value| {
         let value = typed::normalize(&schema, type_id, value);
         let value = value.map_err(Status::internal)?;
