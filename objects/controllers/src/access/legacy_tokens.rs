@@ -73,7 +73,7 @@ impl LegacyTokenCleaner {
         let (Some(secret), Ok(cutoff)) = (secret, now.checked_sub(self.period)) else {
             return Ok(None);
         };
-        let is_old = |text: &String| text.parse().is_ok_and(|day: Date| day < day_of(cutoff));
+        let is_old = |text: &String| parse_day(text).is_some_and(|day| day < day_of(cutoff));
         let is_unused = secret.creation_timestamp().is_some_and(|created| created.0 < cutoff)
             && secret.labels().get(LAST_USED).is_none_or(is_old)
             && self.was_generated(&secret)
@@ -86,7 +86,7 @@ impl LegacyTokenCleaner {
         if !tracking.get("since").is_some_and(is_old) {
             return Ok(Some(DAY));
         }
-        match secret.labels().get(INVALID_SINCE).filter(|text| text.parse::<Date>().is_ok()) {
+        match secret.labels().get(INVALID_SINCE).filter(|text| parse_day(text).is_some()) {
             Some(since) if is_old(since) => delete(&self.client, &*secret).await?,
             Some(_) => {}
             None => {
@@ -120,6 +120,12 @@ impl LegacyTokenCleaner {
         let pods = self.pods.in_namespace(&secret.namespace);
         pods.iter().any(|pod| names_secret("", &json!(pod.spec), &secret.name))
     }
+}
+
+/// Parses a date. Compat: only the form `2006-01-02` counts, so that no other text gets a token
+/// deleted.
+fn parse_day(text: &str) -> Option<Date> {
+    text.parse().ok().filter(|day: &Date| day.year() >= 0 && day.to_string() == text)
 }
 
 fn day_of(time: Timestamp) -> Date {
