@@ -22,6 +22,7 @@ pub(super) const MIGRATED_TO: &str = "pv.kubernetes.io/migrated-to";
 pub(super) const BINDER_FINALIZER: &str = "kubernetes.io/pv-controller";
 /// The name prefix of in-tree plugins, which no external provisioner serves.
 pub(super) const BUILT_IN: &str = "kubernetes.io/";
+const HOST_PATH: &str = "kubernetes.io/host-path";
 const PROVISIONER_FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";
 const PROVISIONER: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
@@ -34,8 +35,20 @@ const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 enum ProvisionerError {
     #[error("storageclass.storage.k8s.io {class:?} not found")]
     NoClass { class: String },
-    #[error("Failed to create provisioner: provisioning in volume plugin {plugin:?} is disabled")]
-    Disabled { plugin: String },
+    #[error(
+        "Failed to create provisioner: provisioning in volume plugin {HOST_PATH:?} is disabled"
+    )]
+    Disabled,
+    #[error(
+        "plugin {HOST_PATH:?} is not a CSI plugin. Only CSI plugin can provision a claim with a \
+         datasource"
+    )]
+    DataSource,
+    #[error(
+        "Mount options are not supported by the provisioner but StorageClass {class:?} has mount \
+         options [{options}]"
+    )]
+    MountOptions { class: String, options: String },
     #[error("no provisionable volume plugin matched")]
     CannotProvision,
     #[error("no volume plugin matched name: {plugin}")]
@@ -65,14 +78,16 @@ impl VolumeBinder {
         {
             self.report_wait_for_consumer(&claim);
         } else if self.settings.provisions {
-            match self.provisioner_of(class) {
+            match self.provisioner_of(class, &claim) {
                 Ok(provisioner) => {
                     self.assign_provisioner(&provisioner, &mut claim).await?;
                     self.report_wait_for_provisioner(&provisioner, &claim);
                 }
                 Err(error) => {
-                    if let ProvisionerError::Disabled { plugin } = &error {
-                        self.assign_provisioner(plugin, &mut claim).await?;
+                    if let ProvisionerError::Disabled | ProvisionerError::MountOptions { .. } =
+                        error
+                    {
+                        self.assign_provisioner(HOST_PATH, &mut claim).await?;
                     }
                     self.recorder.warning(&claim, "ProvisioningFailed", error.to_string())
                 }
@@ -101,13 +116,17 @@ impl VolumeBinder {
         self.recorder.normal(claim, "WaitForPodScheduled", message);
     }
 
-    fn provisioner_of(&self, class: &str) -> Result<String, ProvisionerError> {
+    fn provisioner_of(
+        &self,
+        class: &str,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<String, ProvisionerError> {
         let missing = || ProvisionerError::NoClass { class: class.to_owned() };
         let class = self.classes.get(&ObjectKey::new("", class)).ok_or_else(missing)?;
         let name = driver_for(&class.provisioner).unwrap_or(&class.provisioner);
         match name.strip_prefix(BUILT_IN) {
             None => Ok(name.to_owned()),
-            Some("host-path") => Err(ProvisionerError::Disabled { plugin: name.to_owned() }),
+            Some("host-path") => Err(explain_host_path_failure(&class, claim)),
             Some("nfs") => Err(ProvisionerError::CannotProvision),
             Some(_) => Err(ProvisionerError::UnknownPlugin { plugin: name.to_owned() }),
         }
@@ -137,6 +156,22 @@ impl VolumeBinder {
              that the provisioner is running and correctly registered."
         );
         self.recorder.normal(claim, "ExternalProvisioning", message);
+    }
+}
+
+/// Returns the first reason why the host path plugin, which is disabled, provisions no volume.
+fn explain_host_path_failure(
+    class: &StorageClass,
+    claim: &PersistentVolumeClaim,
+) -> ProvisionerError {
+    if claim.spec.as_ref().is_some_and(|spec| spec.data_source.is_some()) {
+        return ProvisionerError::DataSource;
+    }
+    match class.mount_options.as_deref().unwrap_or_default() {
+        [] => ProvisionerError::Disabled,
+        options => {
+            ProvisionerError::MountOptions { class: class.name_any(), options: options.join(" ") }
+        }
     }
 }
 
