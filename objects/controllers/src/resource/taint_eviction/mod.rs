@@ -180,6 +180,15 @@ impl DeviceEviction {
         let taints = published.find(|it| it.name == device.device)?.taints.iter().flatten();
         taints.filter(|it| it.effect == NO_EXECUTE).filter_map(|it| deadline(it, device)).min()
     }
+
+    /// Returns whether a slice belongs to the newest generation of its pool.
+    fn is_current(&self, slice: &ResourceSlice) -> bool {
+        let own = &slice.spec;
+        let others = self.slices.indexed(&own.pool.name);
+        others.iter().all(|it| {
+            it.spec.driver != own.driver || it.spec.pool.generation <= own.pool.generation
+        })
+    }
 }
 
 fn has_taints(slice: &ResourceSlice) -> bool {

@@ -96,7 +96,7 @@ impl DeviceEviction {
 
     fn selected_devices(&self, rule: &DeviceTaintRule) -> String {
         let (mut published, mut allocated) = (0, 0);
-        for slice in self.slices.list() {
+        for slice in self.slices.list().into_iter().filter(|it| self.is_current(it)) {
             let ids = slice.spec.devices.iter().flatten().map(|it| DeviceId::in_slice(&slice, it));
             published += ids.filter(|id| rule_selects(rule, id)).count();
         }
