@@ -30,6 +30,51 @@ profiles:
     score: {disabled: [{name: NodeResourcesFit}]}
   pluginConfig:
   - {name: NodeResourcesBalancedAllocation, args: {resources: [{name: cpu, weight: 1}, {name: a.test/gpu, weight: 1}]}}
+- schedulerName: zoned
+  pluginConfig:
+  - name: PodTopologySpread
+    args:
+      defaultingType: List
+      defaultConstraints:
+      - {topologyKey: zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}
+      - {topologyKey: rack, maxSkew: 1, whenUnsatisfiable: ScheduleAnyway}
+  - {name: InterPodAffinity, args: {ignorePreferredTermsOfExistingPods: true}}
+  - {name: NodeResourcesFit, args: {ignoredResourceGroups: [free.test]}}
+- schedulerName: reordered
+  plugins:
+    multiPoint: {enabled: [{name: ImageLocality, weight: 50}]}
+    preFilter: {disabled: [{name: NodeAffinity}]}
+    filter: {enabled: [{name: NodeResourcesFit}, {name: NodePorts}]}
+    preScore: {disabled: [{name: NodeAffinity}, {name: NodeResourcesFit}, {name: NodeResourcesBalancedAllocation}]}
+    score: {enabled: [{name: NodeAffinity, weight: 9}]}
+  pluginConfig:
+  - name: NodeAffinity
+    args: {addedAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 1, preference: {matchExpressions: [{key: liked, operator: Exists}]}}]}}
+- schedulerName: unfiltered
+  plugins:
+    filter: {disabled: [{name: "*"}]}
+    postFilter: {disabled: [{name: "*"}]}
+- schedulerName: disk-balancer
+  plugins:
+    score: {disabled: [{name: "*"}], enabled: [{name: NodeResourcesBalancedAllocation}]}
+  pluginConfig:
+  - {name: NodeResourcesBalancedAllocation, args: {resources: [{name: cpu}, {name: memory}, {name: ephemeral-storage}, {name: a.test/card}]}}
+- schedulerName: card-curve
+  plugins:
+    score: {disabled: [{name: "*"}], enabled: [{name: NodeResourcesFit}]}
+  pluginConfig:
+  - name: NodeResourcesFit
+    args:
+      scoringStrategy:
+        type: RequestedToCapacityRatio
+        resources: [{name: a.test/card, weight: 3}, {name: ephemeral-storage}]
+        requestedToCapacityRatio: {shape: [{utilization: 20, score: 2}, {utilization: 60, score: 8}]}
+- schedulerName: no-binder
+  plugins:
+    multiPoint: {disabled: [{name: VolumeBinding}]}
+- schedulerName: impatient
+  pluginConfig:
+  - {name: DynamicResources, args: {filterTimeout: 50ms}}
 extenders:
 - urlPrefix: http://$EXTENDER/seats
   filterVerb: filter
@@ -51,3 +96,15 @@ extenders:
   filterVerb: filter
   ignorable: true
   managedResources: [{name: a.test/extra, ignoredByScheduler: true}]
+- urlPrefix: http://$EXTENDER/scripted
+  filterVerb: filter
+  prioritizeVerb: prioritize
+  preemptVerb: preempt
+  weight: 5
+  nodeCacheCapable: true
+  managedResources: [{name: a.test/script, ignoredByScheduler: true}]
+- urlPrefix: http://$EXTENDER/scripted
+  preemptVerb: preempt
+  nodeCacheCapable: true
+  ignorable: true
+  managedResources: [{name: a.test/advice, ignoredByScheduler: true}]

@@ -2,7 +2,8 @@
 //!
 //! `licences` passes nodes whose label `licence` is a number, which is also their score, and allows
 //! no preemption on the node `spared`. `seats` passes the last node by name, and rejects bind
-//! requests.
+//! requests. `scripted` responds with the pod's annotation that is named after the verb: with its
+//! text, or with its number as the status. Without that annotation, it objects to nothing.
 
 use std::net::SocketAddr;
 
@@ -12,15 +13,22 @@ use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
-use hyper::{Request, Response};
+use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
+use tokio::sync::OnceCell;
 
 use super::mirror::{items, text};
 
+/// Returns the address of the extenders. Both sides share it, because messages contain it.
+pub(super) async fn find_address() -> Result<SocketAddr> {
+    static ADDRESS: OnceCell<SocketAddr> = OnceCell::const_new();
+    ADDRESS.get_or_try_init(start).await.copied()
+}
+
 /// Serves the extenders on a free loopback port for as long as the runtime lives.
-pub(super) async fn start() -> Result<SocketAddr> {
+async fn start() -> Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     tokio::spawn(async move {
@@ -33,7 +41,14 @@ pub(super) async fn start() -> Result<SocketAddr> {
 
 async fn respond(request: Request<Incoming>) -> hyper::Result<Response<Full<Bytes>>> {
     let (head, body) = request.into_parts();
-    let args = serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default();
+    let args: Value = serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default();
+    if let Some(verb) = head.uri.path().strip_prefix("/scripted/")
+        && let Some(script) = args["Pod"]["metadata"]["annotations"][verb].as_str()
+    {
+        let mut response = Response::new(Full::from(script.to_owned()));
+        *response.status_mut() = script.parse().unwrap_or(StatusCode::OK);
+        return Ok(response);
+    }
     Ok(Response::new(Full::from(extender_response(head.uri.path(), &args).to_string())))
 }
 
@@ -64,6 +79,8 @@ fn extender_response(path: &str, args: &Value) -> Value {
         "/seats/filter" => {
             json!({"NodeNames": [items(&args["NodeNames"]).iter().map(text).max()]})
         }
+        "/scripted/filter" | "/scripted/preempt" => args.clone(),
+        "/scripted/prioritize" => json!([]),
         _ => json!({"Error": format!("{path} rejects {args}")}),
     }
 }

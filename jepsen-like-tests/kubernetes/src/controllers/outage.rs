@@ -89,7 +89,7 @@ impl<'a> ProxiedControllers<'a> {
         }
         self.outage.send_replace(outage.clone());
         if !outage.is_halted && running.is_empty() {
-            let flags = [&self.flags[..], &outage.flags].concat();
+            let flags = stage::add_flags(side, self.api, &self.flags, &outage.flags);
             *running =
                 stage::start_controllers(self.programs, side, self.api, "controllers", &flags)?;
         }

@@ -48,6 +48,9 @@ const SETTINGS: &[&str] = &[
     "--cluster-cidr=10.200.0.0/14",
 ];
 
+/// The scheduler's configuration files in the folder of the scenarios. The first is the default.
+const SCHEDULER_CONFIGS: [&str; 2] = ["scheduler-config.yaml", "scheduler-batches.yaml"];
+
 /// The certificate that both sides publish in each namespace, and its key, with which they sign
 /// certificates and the tokens in Secrets.
 static ROOT_CA: LazyLock<(String, String)> = LazyLock::new(|| {
@@ -94,11 +97,12 @@ pub(super) async fn define_widgets(side: &Side) -> Result<()> {
 
 /// Writes the controllers' configuration files and returns their flags for scenarios.
 pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
-    let config = std::fs::read_to_string(Path::new(super::FOLDER).join("scheduler-config.yaml"))?
-        .replace("$KUBECONFIG", &side.kubeconfig.to_string_lossy())
-        .replace("$EXTENDER", &extender::start().await?.to_string());
-    let config_file = side.folder.join("scheduler-config.yaml");
-    std::fs::write(&config_file, config)?;
+    for name in SCHEDULER_CONFIGS {
+        let config = std::fs::read_to_string(Path::new(super::FOLDER).join(name))?
+            .replace("$KUBECONFIG", &side.kubeconfig.to_string_lossy())
+            .replace("$EXTENDER", &extender::find_address().await?.to_string());
+        std::fs::write(side.folder.join(name), config)?;
+    }
     let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
     let (certificate, key) = &*ROOT_CA;
     for (flag, pem) in [
@@ -111,12 +115,36 @@ pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
         std::fs::write(&file, pem)?;
         flags.push(format!("--{flag}={}", file.display()));
     }
-    let config_flag = if api == Api::Engram { "--scheduler-config" } else { "--config" };
-    flags.push(format!("{config_flag}={}", config_file.display()));
+    flags.push(build_config_flag(side, api, SCHEDULER_CONFIGS[0]));
     if api == Api::Engram {
         flags.push("--use-service-account-credentials".to_owned());
     }
     Ok(flags)
+}
+
+/// Returns the settings with the flags of a scenario, in which `--config=NAME` selects another of
+/// the scheduler's configuration files.
+pub(super) fn add_flags(
+    side: &Side,
+    api: Api,
+    settings: &[String],
+    more: &[String],
+) -> Vec<String> {
+    let mut flags = settings.to_vec();
+    for flag in more {
+        if let Some(name) = flag.strip_prefix("--config=") {
+            flags.retain(|it| *it != build_config_flag(side, api, SCHEDULER_CONFIGS[0]));
+            flags.push(build_config_flag(side, api, name));
+        } else {
+            flags.push(flag.clone());
+        }
+    }
+    flags
+}
+
+fn build_config_flag(side: &Side, api: Api, name: &str) -> String {
+    let flag = if api == Api::Engram { "--scheduler-config" } else { "--config" };
+    format!("{flag}={}", side.folder.join(name).display())
 }
 
 /// Starts the process that simulates nodes. It registers `count` nodes itself.
