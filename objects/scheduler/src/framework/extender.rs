@@ -4,6 +4,7 @@
 //! that the plugins have passed.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use controller_runtime::health::progress;
@@ -77,6 +78,19 @@ pub(crate) enum ExtenderError {
     /// The response has this message in its `Error` field.
     #[error("{0}")]
     Reported(String),
+    #[error(
+        "extender {url:?} claims a filtered node {node:?} which is not found in the input node list"
+    )]
+    UnknownPassedNode { url: String, node: String },
+    #[error("nodeinfo not found for node name {node:?}")]
+    UnknownVictimNode { node: String },
+    #[error(
+        "extender: {url} claims to preempt pod (UID: &{{{uid}}}) on node: {node}, but the pod is \
+         not found on that node"
+    )]
+    UnknownVictim { url: String, uid: String, node: String },
+    #[error("expected at least one victim pod on node {node:?}")]
+    NoVictims { node: String },
 }
 
 /// Prints only the URL, so that the TLS private key is never logged.
@@ -127,7 +141,14 @@ impl Extender {
             };
         let passed: HashSet<_> = match field(&response, "NodeNames").as_array() {
             Some(names) if self.node_cache_capable => {
-                names.iter().filter_map(Value::as_str).collect()
+                let asked: HashSet<_> = search.feasible.iter().map(|it| it.name.as_str()).collect();
+                let names = names.iter().filter_map(Value::as_str);
+                if let Some(node) = names.clone().find(|name| !asked.contains(name)) {
+                    let (url, node) = (self.url_prefix.clone(), node.to_owned());
+                    return self
+                        .fail_unless_ignorable(ExtenderError::UnknownPassedNode { url, node });
+                }
+                names.collect()
             }
             _ => items(field(field(&response, "Nodes"), "items"))
                 .filter_map(|node| node["metadata"]["name"].as_str())
@@ -164,9 +185,12 @@ impl Extender {
         let response = response
             .inspect_err(|error| tracing::warn!(%error, "no scores from an extender"))
             .ok()?;
-        let scores: HashMap<_, _> = items(&response)
-            .filter_map(|it| field(it, "Host").as_str().zip(field(it, "Score").as_i64()))
-            .collect();
+        let mut scores = HashMap::<_, i64>::new();
+        for entry in items(&response) {
+            let score =
+                scores.entry(field(entry, "Host").as_str().unwrap_or_default()).or_default();
+            *score = score.saturating_add(field(entry, "Score").as_i64().unwrap_or(0));
+        }
         Some(
             nodes.iter().map(|it| scores.get(&*it.name).unwrap_or(&0).saturating_mul(10)).collect(),
         )
@@ -197,21 +221,49 @@ impl Extender {
         let name =
             if self.node_cache_capable { "NodeNameToMetaVictims" } else { "NodeNameToVictims" };
         let args = json!({ "Pod": *cycle.pod.object, name: by_node });
-        let response = match self.call(&self.preempt_verb, args).await {
-            Ok(response) => response,
+        let asked: HashSet<_> = candidates.iter().map(|it| it.node.clone()).collect();
+        let response = self.call(&self.preempt_verb, args).await;
+        let mut reviewed = match response.and_then(|it| self.read_preemptions(cycle, &it)) {
+            Ok(reviewed) => reviewed,
             Err(error) => return self.fail_unless_ignorable(error),
         };
-        candidates.retain_mut(|candidate| {
-            let entry = &field(&response, "NodeNameToMetaVictims")[&candidate.node];
-            let victims = items(field(entry, "Pods")).map(|victim| {
-                let pods = &cycle.snapshot.node(&candidate.node)?.pods;
-                pods.iter().find(|pod| *field(victim, "UID") == pod.stored_uid()).cloned()
-            });
-            candidate.victims = victims.collect::<Option<_>>().unwrap_or_default();
-            candidate.budget_violations = field(entry, "NumPDBViolations").as_u64().unwrap_or(0);
-            !candidate.victims.is_empty()
-        });
+        // Compat: a node without victims is an error, but an ignorable extender only drops it.
+        if let Some(empty) = reviewed.iter().find(|it| it.victims.is_empty() && !self.ignorable) {
+            return Err(ExtenderError::NoVictims { node: empty.node.clone() });
+        }
+        reviewed.retain(|it| !it.victims.is_empty() && asked.contains(&it.node));
+        *candidates = reviewed;
         Ok(())
+    }
+
+    /// Reads the nodes and victims of a response. *Errors*: a node or a victim is unknown.
+    fn read_preemptions(
+        &self,
+        cycle: &Cycle<'_>,
+        response: &Value,
+    ) -> Result<Vec<Preemption>, ExtenderError> {
+        let entries = field(response, "NodeNameToMetaVictims").as_object().into_iter().flatten();
+        let preemptions = entries.map(|(name, entry)| {
+            let unknown = || ExtenderError::UnknownVictimNode { node: name.clone() };
+            let node = cycle.snapshot.node(name).ok_or_else(unknown)?;
+            let victims = items(field(entry, "Pods")).map(|it| self.find_victim(node, it));
+            Ok(Preemption {
+                node: name.clone(),
+                victims: victims.collect::<Result<_, _>>()?,
+                budget_violations: field(entry, "NumPDBViolations").as_u64().unwrap_or(0),
+            })
+        });
+        preemptions.collect()
+    }
+
+    fn find_victim(&self, node: &NodeInfo, victim: &Value) -> Result<Arc<PodInfo>, ExtenderError> {
+        let uid = field(victim, "UID").as_str().unwrap_or_default();
+        let pod = node.pods.iter().find(|pod| pod.stored_uid() == uid);
+        pod.cloned().ok_or_else(|| ExtenderError::UnknownVictim {
+            url: self.url_prefix.clone(),
+            uid: uid.to_owned(),
+            node: node.name.clone(),
+        })
     }
 
     pub(crate) async fn bind(&self, pod: &PodInfo, node: &str) -> Result<(), ExtenderError> {
