@@ -20,7 +20,6 @@ use super::error::{AllocationError, CLAIM_DEVICES_MAX, POD_DEVICES_MAX};
 use super::inventory::DeviceInventory;
 use super::pool::{DevicePool, PoolDevice};
 use super::requests::{ClaimRequests, RequestAlternative};
-use crate::quantity::is_negative;
 
 /// A device that matches a request.
 pub(super) struct DeviceCandidate<'a> {
@@ -88,26 +87,25 @@ pub(crate) fn allocate(
     Ok(claims.iter().map(|claim| describe(claim, &picks_for_claim(&picks, claim), node)).collect())
 }
 
-impl DeviceCandidate<'_> {
-    /// Evaluates the selectors. *Errors*: a selector fails, or the share would add capacity.
-    fn is_selected(&self) -> Result<bool, AllocationError> {
-        let is_selected = self.request.selects(self.device)?;
-        let negative = self.share.iter().find(|(_, amount)| is_negative(amount));
-        let Some((name, _)) = negative.filter(|_| is_selected) else { return Ok(is_selected) };
-        // Compat: a request for all devices names the device without its pool.
-        let id = &self.device.id;
-        let device = if self.request.count().is_some() { id.to_string() } else { id.name.clone() };
-        Err(self.reject(format!(
-            "checking capacity for device {device}: capacity {name:?}: capacity value is negative"
-        )))
-    }
-
-    fn reject(&self, cause: String) -> AllocationError {
-        AllocationError::InvalidRequest {
-            claim: self.claim.key.clone(),
-            request: self.request.short_name(),
-            cause,
+impl<'a> DeviceCandidate<'a> {
+    /// Returns the candidate if the request selects the device, and the unused device has enough
+    /// capacity. *Errors*: a selector fails, or the requested capacity is invalid.
+    fn select(
+        claim: &'a ClaimRequests,
+        request: &'a RequestAlternative,
+        pool: &'a DevicePool,
+        device: &'a PoolDevice,
+    ) -> Result<Option<Self>, AllocationError> {
+        if !request.selects(device)? {
+            return Ok(None);
         }
+        let share = share_of(device.spec(), &request.spec).map_err(|cause| {
+            // Compat: a request for all devices names the device without its pool.
+            let id = &device.id;
+            let name = if request.count().is_some() { id.to_string() } else { id.name.clone() };
+            reject(claim, request, format!("checking capacity for device {name}: {cause}"))
+        })?;
+        Ok(share.map(|share| Self { claim, pool, request, device, share }))
     }
 }
 
@@ -136,20 +134,19 @@ impl<'a> DeviceSearch<'a> {
         let devices = self.pools.iter().flat_map(|pool| pool.devices.iter().map(|it| (*pool, it)));
         for (pool, device) in devices.filter(|(_, device)| device.is_reachable_from(self.node)) {
             self.check_time()?;
-            let is_unusable = pool.is_incomplete || pool.is_invalid;
-            let Some(share) = share_of(device.spec(), &request.spec) else { continue };
-            let candidate = DeviceCandidate { claim, pool, request, device, share };
-            let is_free =
-                !is_unusable && self.is_tolerated(&candidate) && self.is_free(&candidate, &[]);
-            if !is_free && !wants_all {
+            let is_taken =
+                !request.is_admin() && self.inventory.uses(device).any(|it| it.share_id.is_none());
+            if pool.is_incomplete || pool.is_invalid || (is_taken && !wants_all) {
                 continue;
             }
-            match candidate.is_selected() {
-                Ok(true) => {
+            // Order: a selector's error counts also on a device that is tainted or too small.
+            match DeviceCandidate::select(claim, request, pool, device) {
+                Ok(Some(candidate)) => {
+                    let is_free = self.is_tolerated(&candidate) && self.is_free(&candidate, &[]);
                     offer.count += usize::from(wants_all);
                     offer.candidates.extend(is_free.then_some(candidate));
                 }
-                Ok(false) => {}
+                Ok(None) => {}
                 Err(error) if wants_all => return Err(error),
                 Err(error) => return Ok(DeviceOffer { error: Some(error), ..offer }),
             }
@@ -204,10 +201,11 @@ impl<'a> DeviceSearch<'a> {
                 }
                 picks.pop();
             } else if candidate.request.count().is_none() {
-                return Err(candidate.reject(format!(
+                let cause = format!(
                     "cannot add device {} because a claim constraint would not be satisfied",
                     candidate.device.id
-                )));
+                );
+                return Err(reject(candidate.claim, candidate.request, cause));
             }
         }
         Ok(false)
@@ -262,6 +260,14 @@ impl<'a> DeviceSearch<'a> {
             return Err(AllocationError::Timeout { node: self.node.name_any() });
         }
         Ok(())
+    }
+}
+
+fn reject(claim: &ClaimRequests, request: &RequestAlternative, cause: String) -> AllocationError {
+    AllocationError::InvalidRequest {
+        claim: claim.key.clone(),
+        request: request.short_name(),
+        cause,
     }
 }
 
