@@ -65,8 +65,10 @@ pub(crate) enum WriteError {
     VolumeTaken { volume: String },
     #[error("PVC {claim:?} is provisioned for node {node:?}")]
     OtherNodeSelected { claim: String, node: String },
-    #[error("failed to check binding: {kind} {name:?} not found")]
-    NotFound { kind: &'static str, name: String },
+    #[error("failed to get node {node:?}: node {node:?} not found")]
+    NodeNotFound { node: String },
+    #[error("failed to check {step}: {resource} \"{key}\" not found")]
+    NotFound { step: &'static str, resource: &'static str, key: ObjectKey },
     #[error("ClaimRef got reset for pv {volume:?}")]
     ClaimRefReset { volume: String },
     #[error("provisioning failed for PVC {claim:?}")]

@@ -90,14 +90,16 @@ fn is_complete(
     node_name: &str,
     written: u64,
 ) -> Result<bool, WriteError> {
-    let missing = |kind, name: &str| WriteError::NotFound { kind, name: name.to_owned() };
+    let step = if choice.volume.is_some() { "binding" } else { "provisioning pvc" };
+    let missing =
+        |resource, key: &ObjectKey| WriteError::NotFound { step, resource, key: key.clone() };
     let node = objects.nodes.get(&ObjectKey::new("", node_name));
-    let node = node.ok_or_else(|| missing("node", node_name))?;
+    let node = node.ok_or_else(|| WriteError::NodeNotFound { node: node_name.to_owned() })?;
     let key = ObjectKey::of(&*choice.claim);
-    let claim = objects.claims.get(&key).ok_or_else(|| missing("pvc", &key.name))?;
+    let claim = objects.claims.get(&key).ok_or_else(|| missing("persistentvolumeclaims", &key))?;
     if let Some(volume) = &choice.volume {
         let key = ObjectKey::of(&**volume);
-        let volume = objects.volumes.get(&key).ok_or_else(|| missing("pv", &key.name))?;
+        let volume = objects.volumes.get(&key).ok_or_else(|| missing("persistentvolumes", &key))?;
         if version(&*volume) < written {
             return Ok(false);
         } else if !refers_to(&volume, &claim) {

@@ -83,6 +83,12 @@ pub(crate) enum RejectionReason {
     NoVolumeToBind,
     #[error("node(s) did not have enough free storage")]
     NotEnoughStorage,
+    #[error("PersistentVolumeClaim had no pv name and storageClass name")]
+    ClaimWithoutClass,
+    #[error("storageclass.storage.k8s.io {class:?} not found")]
+    StorageClassNotFound { class: String },
+    #[error("PersistentVolume had no name")]
+    ClaimWithoutVolume,
     #[error("persistentvolume \"{volume}\" not found")]
     VolumeNotFound { volume: ObjectKey },
     #[error("node(s) had no available volume zone")]
