@@ -47,7 +47,7 @@ use failure::FailureReport;
 use queue::{PodQueue, Trigger};
 use snapshot::{PodInfo, Snapshot, UnseenWrites};
 use watches::SchedulerInput;
-use write_error::BindingError;
+use write_error::{BindingError, WriteError};
 use writer::SchedulerWriter;
 
 pub use framework::config::error::ConfigFieldError;
@@ -247,6 +247,15 @@ impl Scheduler {
         if placement.abort.is_cancelled() {
             // If the abort came too late, the preemptor has to choose its victims again.
             self.queue.wake(Trigger::Capacity);
+        }
+        if matches!(outcome, Err(BindingError::VolumeWaitAborted))
+            && placement.preemptor.get().is_none()
+        {
+            let pod = placement.pod.key.name.clone();
+            let note = BindingError::VolumeWait(WriteError::PodDeleted { pod });
+            let event =
+                events::PodEvent::new(&placement.pod, "FailedScheduling", "Scheduling", note);
+            self.writer.events.record(event);
         }
         // A pod that is not in the queue any more was deleted, or was bound despite the error.
         if let (Err(error), Some(entry)) = (outcome, self.queue.entry(uid)) {

@@ -15,6 +15,8 @@ pub(crate) enum BindingError {
     VolumeWrite(WriteError),
     #[error("running PreBind plugin \"VolumeBinding\": binding volumes: {0}")]
     VolumeWait(WriteError),
+    #[error("running PreBind plugin \"VolumeBinding\": {}", WriteError::Aborted)]
+    VolumeWaitAborted,
     #[error("running PreBind plugin \"DynamicResources\": {0}")]
     Devices(WriteError),
     #[error(transparent)]
@@ -33,6 +35,7 @@ impl BindingError {
     pub(crate) fn may_be_bound(&self) -> bool {
         match self {
             Self::VolumeWrite(_) | Self::VolumeWait(_) | Self::Devices(_) => false,
+            Self::VolumeWaitAborted => false,
             Self::Bind { error, follows_extender } => {
                 *follows_extender || is_conflict(error) || !is_rejected(error)
             }
@@ -61,6 +64,8 @@ pub(crate) enum WriteError {
     #[error("the report panicked")]
     ReportPanicked,
 
+    #[error("pod does not exist any more: pod {pod:?} not found")]
+    PodDeleted { pod: String },
     #[error("pv {volume:?} is bound to another claim")]
     VolumeTaken { volume: String },
     #[error("PVC {claim:?} is provisioned for node {node:?}")]

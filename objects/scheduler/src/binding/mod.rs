@@ -45,7 +45,10 @@ impl Placement {
             let claims = devices::reserve(writes, self).await.map_err(BindingError::Devices)?;
             // Only the waits overlap, because a dropped write would not be followed.
             futures::future::try_join(
-                volumes::wait(writer, self, &versions).map_err(BindingError::VolumeWait),
+                volumes::wait(writer, self, &versions).map_err(|error| match error {
+                    WriteError::Aborted => BindingError::VolumeWaitAborted,
+                    other => BindingError::VolumeWait(other),
+                }),
                 devices::wait(writer, self, &claims).map_err(BindingError::Devices),
             )
             .await

@@ -71,10 +71,12 @@ fn check_steps(
 ) -> Result<(), CapacityError> {
     let Some(range) = &policy.valid_range else { return Ok(()) };
     let Some(step) = &range.step else { return Ok(()) };
-    if round_to_step(amount, &range.min, step) <= i64::MAX.into() {
+    // `units` clamps its result, so it cannot show that an amount is too large.
+    let parse = |text: &str| quantity::Amount::parse(text).ok();
+    let is_too_large = parse(&amount.0) > parse(&i64::MAX.to_string());
+    if !is_too_large && round_to_step(amount, &range.min, step) <= i64::MAX.into() {
         return Ok(());
     }
-    let is_too_large = units(amount) > i64::MAX.into();
     let (name, amount) = (name.to_owned(), amount.0.clone());
     Err(if is_too_large {
         CapacityError::TooLarge { name, amount }
