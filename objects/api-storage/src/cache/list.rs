@@ -202,7 +202,9 @@ async fn list_from_store(
     let prefix = format!("{}{}", shared.shape.prefix, plan.scope);
     let mut start = (!plan.start.is_empty()).then(|| format!("{prefix}{}", plan.start));
     let (mut items, mut revision) = (Vec::new(), revision);
-    let mut size = if plan.limit == 0 { PAGE_MAX } else { plan.limit };
+    // Compat: only the cache ignores the limit of a list with `resourceVersion=0`.
+    let limit = plan.query.limit;
+    let mut size = if limit == 0 { PAGE_MAX } else { limit };
     loop {
         let page = PageRequest { prefix: &prefix, start: start.as_deref(), limit: size, revision };
         let response = match shared.storage.page(page).await {
@@ -215,7 +217,7 @@ async fn list_from_store(
         let restores = *shared.restores.subscribe().borrow();
         let may_reuse = shared.with_state(|state| state.restores_seen == restores);
         for stored in &response.items {
-            if plan.limit != 0 && items.len() == plan.limit {
+            if limit != 0 && items.len() == limit {
                 break;
             }
             seen += 1;
@@ -224,7 +226,7 @@ async fn list_from_store(
                 items.push(object);
             }
         }
-        let full = plan.limit != 0 && items.len() == plan.limit;
+        let full = limit != 0 && items.len() == limit;
         if full || !response.more || got == 0 {
             return Ok(plan.build_page(items, revision, response.count.saturating_sub(seen)));
         }
