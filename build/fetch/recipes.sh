@@ -13,7 +13,7 @@ system_packages() {
     debian-system) echo mmdebstrap ;;
     qemu) [ "$(uname -m)" != x86_64 ] || echo qemu-system-x86 e2fsprogs ;;
     addons) echo jq openssl iptables ipset libpq5 libxml2 libreadline8 libestr0 libfastjson4 ;;
-    conformance) echo bind9-dnsutils netcat-openbsd openssl jq ;;
+    conformance) echo bind9-dnsutils netcat-openbsd wget openssl jq ;;
   esac
 }
 
@@ -468,7 +468,7 @@ get_conformance() {
   flags=(-trimpath -ldflags "-s -w$variables" -gcflags 'k8s.io/kubernetes/test/...=-N -l -dwarf=false')
   mkdir -p "$home/bin"
   go test -c -vet=off "${flags[@]}" -o "$home/bin/e2e.test" .
-  go build "${flags[@]}" -o "$home/bin/" tool ./hostpathplugin k8s.io/kubernetes/test/images/nonewprivs
+  go build "${flags[@]}" -o "$home/bin/" tool ./hostpathplugin k8s.io/kubernetes/test/images/{nonewprivs,regression-issue-74839,sample-device-plugin}
   tests=$(go list -m -f '{{.Dir}}' k8s.io/kubernetes)/test
   "$home/bin/e2e.test" -names | sort >"$home/names"
   if [ "$(wc -l <"$home/names")" != "$(grep -c '^- testname:' "$tests/conformance/testdata/conformance.yaml")" ]; then

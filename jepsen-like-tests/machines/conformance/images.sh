@@ -44,9 +44,9 @@ image() {
 }
 
 shell_files() {
-  make_image "$work/shell.tar" shell busybox program:{bash,catatonit,curl,dig,getent,nc.openbsd,nsenter}
+  PATH=$PATH:/usr/sbin make_image "$work/shell.tar" shell busybox program:{bash,catatonit,conntrack,curl,dig,getent,nc.openbsd,nsenter,printenv,wget}
   tar -xOf "$work/shell.tar" layer.tar | tar -x
-  # Debian's busybox shell prefers its own tools to those in PATH, and its nc lacks flags that the tests use.
+  # Debian's busybox shell prefers its own tools to those in PATH, and its nc and wget lack flags that the tests use.
   ln -sf /usr/local/bin/bash bin/sh
   ln -s /usr/local/bin/bash bin/bash
   ln -s nc.openbsd usr/local/bin/nc
@@ -56,13 +56,13 @@ shell_files() {
 }
 
 agnhost_files() {
-  cp "$(type -P agnhost)" "$sources"/agnhost/porter/localhost.{crt,key} .
+  cp "$(type -P agnhost)" "$(type -P coredns)" "$sources"/agnhost/porter/localhost.{crt,key} .
   ln -s agnhost agnhost-2
   mkdir uploads
 }
 
 rm -rf "$folder" && mkdir -p "$work"
-e2e.test -list-images >"$work/wanted"
+{ e2e.test -list-images && sed -n 's/.*- image: //p' "$sources"/../e2e/testing-manifests/sample-device-plugin/*.yaml; } | sort -u >"$work/wanted"
 cp "$(type -P agnhost)" "$folder"
 
 layer shell shell_files
@@ -70,10 +70,10 @@ layer agnhost agnhost_files
 layer nonewprivs install -m 6755 "$(type -P nonewprivs)" usr/local/bin
 layer hostpathplugin cp "$(type -P hostpathplugin)" .
 layer etcd cp "$(type -P etcd)" usr/local/bin
-layer sample-apiserver cp "$(type -P sample-apiserver)" .
 
 image pause '{"Entrypoint": ["/pause"], "User": "65535:65535"}' shell
 image busybox '{"Cmd": ["sh"]}' shell
+image distroless-iptables '{"Cmd": ["sh"]}' shell
 image glibc-dns-testing '{"Cmd": ["sh"]}' shell
 # The tests need it to run, and ask it nothing.
 image nginx '{"Cmd": ["catatonit", "--", "httpd", "-f"]}' shell
@@ -81,7 +81,10 @@ image agnhost '{"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}' shell agnhost
 image nonewprivs '{"Cmd": ["nonewprivs"]}' shell nonewprivs
 image hostpathplugin '{"Cmd": ["sh"]}' shell hostpathplugin
 image etcd '{"Cmd": ["etcd"]}' shell etcd
-image sample-apiserver '{"Entrypoint": ["/sample-apiserver"]}' shell sample-apiserver
+for program in sample-apiserver sample-device-plugin regression-issue-74839; do
+  layer $program cp "$(type -P $program)" .
+  image $program "{\"Entrypoint\": [\"/$program\"]}" shell $program
+done
 for animal in nautilus kitten; do
   layer $animal cp "$sources/$animal"/html/* .
   image $animal '{"Entrypoint": ["/agnhost"], "Cmd": ["test-webserver"]}' shell agnhost $animal

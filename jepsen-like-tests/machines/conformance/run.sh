@@ -43,9 +43,9 @@ list_workloads() {
   local features='OffByDefault|IPv6DualStack|KubeProxyNFAcct|LoadBalancer|LocalhostNodePorts|NetworkPolicy|Networking-.*'
   features+='|PerformanceDNS|SCTPConnectivity|StorageProvider'
   local volumes='Driver: (csi|iscsi|nfs)|PersistentVolumes NFS|DynamicProvisioner External|Volume metrics (Ephemeral|PVC) '
-  volumes+='|LocalVolumeType: (block|dir-|tmpfs)|loopback local block|In-tree Volumes.*Slow'
+  volumes+='|LocalVolumeType: (block|dir-|gce-|tmpfs)|loopback local block|In-tree Volumes.*Slow'
   "$home/bin/e2e.test" -names -labels "($groups) && !/^(Conformance|Disruptive|Feature:($features))$/" |
-    grep -vE "\[Provider:|$volumes" | sort
+    grep -vE "\[Provider:|with v1beta. API|DNS configMap nameserver|$volumes" | sort
 }
 
 # For each chosen test, its last results: our state, the real one's state, our log, the name. A missing result is `none`.

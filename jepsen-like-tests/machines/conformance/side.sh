@@ -24,6 +24,8 @@ start_on_first_node() {
     join_node "node$number"
     serve_images "node$number"
   done
+  # A test of HTTP proxies skips itself if the server has a loopback address.
+  sed -i 's|https://127.0.0.1:|https://192.0.2.1:|' "$KUBECONFIG"
 }
 
 start_from_binary() {
@@ -64,13 +66,18 @@ fi
 # The folder of a machine with packages is a link.
 trap 'mkdir -p "$results/cluster" && find -H ./* -maxdepth 3 -name "*.log" -exec cp --parents -t "$results/cluster" {} +' EXIT
 
-printf '%sRegistry: localhost:5000\n' promoterE2e gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml
+# The tests of topology need three zones.
+if [ "$node_count" -ge 3 ]; then
+  for node in $(kubectl get nodes -o name); do kubectl label "$node" "topology.kubernetes.io/zone=${node#*/}"; done
+fi
+
+printf '%sRegistry: localhost:5000\n' promoterE2e buildImage gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml
 # With a cache of discovery that another test has filled, kubectl would not find the short name of a new custom resource.
 export KUBECACHEDIR=/dev/null
 # Ginkgo runs the [Serial] tests last and alone. With one seed, the order is the same in each run.
 KUBE_TEST_REPO_LIST=$PWD/registries.yaml "$home/bin/ginkgo" --procs="$workers" --seed=1 --timeout=24h --no-color --silence-skips \
-  "$home/bin/e2e.test" -- -provider=skeleton -kubeconfig="$KUBECONFIG" -tests="$names" -results="$results" -limit="$limit" \
-  >"$results/ginkgo.log" 2>&1 &
+  "$home/bin/e2e.test" -- -provider=skeleton -kubeconfig="$KUBECONFIG" -num-nodes="$node_count" \
+  -tests="$names" -results="$results" -limit="$limit" >"$results/ginkgo.log" 2>&1 &
 tail --lines=0 --follow --pid=$! "$results/results.tsv" | while IFS=$'\t' read -r state seconds _ name; do
   printf '%s: %s in %s s: %s\n' "$side" "$state" "$seconds" "$name"
 done

@@ -261,7 +261,21 @@ pub(crate) const SUITES: &[Suite] = &[
         "jepsen-like-tests/machines/conformance/run.sh --set extended",
     )
     .needs("root, conformance"),
-    script("integration tests", 10, "jepsen-like-tests/machines/conformance/integration.sh etcd")
+    script(
+        "end-to-end tests of kubectl and volumes",
+        25,
+        "jepsen-like-tests/machines/conformance/run.sh --set workloads --nodes 3 \
+         --focus ^.sig-(cli|storage)",
+    )
+    .needs("root, conformance, containerd-2"),
+    script(
+        "end-to-end tests of networks, scheduling and devices",
+        35,
+        "jepsen-like-tests/machines/conformance/run.sh --set workloads --nodes 3 --limit 25m \
+         --skip ^.sig-(cli|storage)",
+    )
+    .needs("root, conformance, containerd-2"),
+    script("integration tests", 35, "jepsen-like-tests/machines/conformance/integration.sh")
         .needs("root, etcd"),
     kubernetes("walk", 2, "walk"),
     kubernetes("control plane", 5, "control-plane"),
