@@ -111,10 +111,6 @@ impl<'a> Player<'a> {
         self.until(&["", namespace], async || {
             let mut left = self.objects();
             left.retain(|it| it["kind"] != "Event" && it["metadata"]["name"] != **namespace);
-            // Order: a controller recreates an attachment while it still knows the pod and the node.
-            if left.iter().any(|it| it["kind"] != "VolumeAttachment") {
-                left.retain(|it| it["kind"] != "VolumeAttachment");
-            }
             for object in &left {
                 let all = self.mirror.kind(text(&object["kind"]))?.path(namespace);
                 let path = format!("{all}/{}", text(&object["metadata"]["name"]));
