@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the unchanged envtest suites of other projects, from their Go modules.
+# Runs the unchanged envtest suites of other projects, from their Go modules, and measures the servers.
 #
 #   run.sh [--kubernetes] [PACKAGE...]     on Engram, or on etcd and kube-apiserver; by default, all packages
 set -euo pipefail
@@ -12,19 +12,19 @@ if [ "${1:-}" = --kubernetes ]; then
 else
   for name in etcd kube-apiserver; do ln -s "$(realpath "${ENGRAM_BIN:-$here/../../../bin/engram}")" "$assets/$name"; done
 fi
-[ $# != 0 ] || set -- sigs.k8s.io/controller-runtime/pkg/{client,cache} go.universe.tf/metallb/internal/k8s/controllers \
+[ $# != 0 ] || set -- ./starts sigs.k8s.io/controller-runtime/pkg/{client,cache} go.universe.tf/metallb/internal/k8s/controllers \
   sigs.k8s.io/lws/test/integration/{controllers,webhooks}
 
 cd "$here"
 unset USE_EXISTING_CLUSTER ENGRAM_TEST_CONTROLLERS "${!TEST_ASSET_@}"
-export CGO_ENABLED=0 KUBEBUILDER_ASSETS=$assets KUBECONFIG=/dev/null
+export CGO_ENABLED=0 KUBEBUILDER_ASSETS=$assets KUBECONFIG=/dev/null GINKGO_NO_COLOR=true
 failed=0
 for package; do
-  if ! go test -trimpath -gcflags=all=-dwarf=false -vet=off -count=1 -timeout=20m -v "$package" -ginkgo.no-color &>"$assets/log"; then
+  if ! go test -trimpath -gcflags=all=-dwarf=false -vet=off -count=1 -timeout=20m -exec "'$here/measure.py'" -v "$package" &>"$assets/log"; then
     failed=$((failed + 1))
     grep -A 12 -E '\[FAILED\]|^ *--- FAIL|^panic:|^# ' "$assets/log" || tail "$assets/log"
   fi
-  grep -E '^(Ran |SUCCESS!|FAIL|ok )' "$assets/log" || true
+  grep -oE '^(Ran |SUCCESS!|FAIL|ok ).*|measured: .*' "$assets/log" || true
 done
 echo "suite envtest of other projects: $(($# - failed)) passed, $failed failed"
 [ $failed = 0 ]

@@ -1,0 +1,64 @@
+#!/usr/bin/env python3
+"""Runs a test program, and reports its time and what the servers that it starts have used."""
+
+import os
+import re
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+
+INTERVAL_SECONDS = 0.2
+
+
+@dataclass(frozen=True)
+class Usage:
+    """One sample of a process. Its memory counts each shared page in proportion."""
+
+    memory_kib: int
+    written_bytes: int
+    cpu_ticks: int
+
+
+def read_usage(process: Path) -> Usage | None:
+    """Returns None for a process that has ended."""
+    try:
+        memory = re.search(r"^Pss: +(\d+)", (process / "smaps_rollup").read_text(), re.MULTILINE)
+        written = re.search(r"^write_bytes: (\d+)", (process / "io").read_text(), re.MULTILINE)
+        ticks = (process / "stat").read_text().rpartition(")")[2].split()[11:13]
+    except OSError:
+        return None
+    return Usage(int(memory[1]), int(written[1]), sum(map(int, ticks))) if memory and written else None
+
+
+def sample_children(pid: int) -> dict[str, Usage]:
+    """Returns a sample of each child of a process."""
+    try:
+        children = [it for path in Path(f"/proc/{pid}/task").glob("*/children") for it in path.read_text().split()]
+    except OSError:
+        return {}
+    return {child: usage for child in children if (usage := read_usage(Path("/proc", child)))}
+
+
+def main() -> int:
+    """Returns the exit code of the test program."""
+    last: dict[str, Usage] = {}
+    peak_kib, began = 0, time.monotonic()
+    with subprocess.Popen(sys.argv[1:]) as test:
+        while test.poll() is None:
+            samples = sample_children(test.pid)
+            peak_kib = max(peak_kib, sum(it.memory_kib for it in samples.values()))
+            last.update(samples)
+            time.sleep(INTERVAL_SECONDS)
+    cpu_seconds = sum(it.cpu_ticks for it in last.values()) / os.sysconf("SC_CLK_TCK")
+    written_mb = sum(it.written_bytes for it in last.values()) / 1e6
+    print(
+        f"measured: {time.monotonic() - began:.1f} s; the servers used {cpu_seconds:.1f} s of CPU "
+        f"and at most {peak_kib / 1024:.0f} MiB, and wrote {written_mb:.1f} MB"
+    )
+    return test.returncode
+
+
+if __name__ == "__main__":
+    sys.exit(main())
