@@ -9,8 +9,7 @@
 //! - Once the archive has a point, it never loses its last one. Without a size limit, it loses no
 //!   point within the retention.
 //! - The time of a change restores that change, unless the restore reports two meanings.
-//! - After the faults, it restores the latest state without a choice between timelines, except
-//!   after a former leader's late head and a gap.
+//! - After the faults, it restores the latest state without a choice between timelines.
 //!
 //! Must not know: which faults strike the members.
 
@@ -312,23 +311,10 @@ impl ArchiveDriver {
     fn check_latest(&self, index_min: u64) -> Result<()> {
         let archive = self.open();
         let all = archive.timelines()?;
-        let timeline = Timeline::choose(&all, choose_after_late_head(&all), Target::Latest)?;
+        let timeline = Timeline::choose(&all, None, Target::Latest)?;
         ensure!(timeline.end.index >= index_min, "it ends at {:?}", timeline.end);
         self.compare_with_ledger(&archive.fetch(timeline, Target::Latest, &|_, _| ())?)
     }
-}
-
-/// Names the newest timeline, if its writer could not tell a former leader's late head from that of
-/// a set-back disk. Such a head has no snapshot, and a later timeline has no record of it.
-fn choose_after_late_head(all: &[Timeline]) -> Option<&str> {
-    let is_unseen = |it: &Timeline| {
-        let mut later = all.iter().filter(|later| later.end.index > it.end.index);
-        later.any(|later| later.head.predecessors.iter().all(|seen| seen.timeline != it.name))
-    };
-    let late = all.iter().find(|it| it.head.snapshot.is_none() && is_unseen(it))?;
-    let newest = all.iter().max_by_key(|it| it.end.index)?;
-    let mut records = newest.head.predecessors.iter();
-    records.any(|it| it.timeline == late.name && it.index_max == 0).then_some(&newest.name)
 }
 
 /// Restores the time of a point, if that point is a change. Files and snapshots have digests.
