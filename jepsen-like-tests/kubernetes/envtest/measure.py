@@ -1,11 +1,16 @@
 #!/usr/bin/env python3
-"""Runs a test program, and reports its time and what the servers that it starts have used."""
+"""Runs a test program, and reports its time and what the servers that it starts have used.
+
+The program can create the file $SAMPLE_REQUEST, which is removed after the next whole sample.
+"""
 
 import os
 import re
 import subprocess
 import sys
+import tempfile
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -45,12 +50,18 @@ def main() -> int:
     """Returns the exit code of the test program."""
     last: dict[str, Usage] = {}
     peak_kib, began = 0, time.monotonic()
-    with subprocess.Popen(sys.argv[1:]) as test:
-        while test.poll() is None:
-            samples = sample_children(test.pid)
-            peak_kib = max(peak_kib, sum(it.memory_kib for it in samples.values()))
-            last.update(samples)
-            time.sleep(INTERVAL_SECONDS)
+    with tempfile.TemporaryDirectory() as folder:
+        request = Path(folder, "request")
+        with subprocess.Popen(sys.argv[1:], env=os.environ | {"SAMPLE_REQUEST": str(request)}) as test:
+            while test.poll() is None:
+                is_requested = request.exists()
+                samples = sample_children(test.pid)
+                peak_kib = max(peak_kib, sum(it.memory_kib for it in samples.values()))
+                last.update(samples)
+                if is_requested:
+                    request.unlink()
+                with suppress(subprocess.TimeoutExpired):
+                    test.wait(INTERVAL_SECONDS)
     cpu_seconds = sum(it.cpu_ticks for it in last.values()) / os.sysconf("SC_CLK_TCK")
     written_mb = sum(it.written_bytes for it in last.values()) / 1e6
     print(

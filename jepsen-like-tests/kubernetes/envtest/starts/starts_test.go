@@ -3,6 +3,7 @@ package starts
 
 import (
 	"cmp"
+	"context"
 	"os"
 	"strconv"
 	"sync"
@@ -11,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/wait"
 	"sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/envtest"
 )
@@ -34,6 +36,21 @@ func startAndWrite(t *testing.T) error {
 	return admin.Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "own"}})
 }
 
+// awaitSample waits until measure.py, if it runs this test, has sampled the servers.
+func awaitSample(ctx context.Context) error {
+	request := os.Getenv("SAMPLE_REQUEST")
+	if request == "" {
+		return nil
+	}
+	if err := os.WriteFile(request, nil, 0o600); err != nil {
+		return err
+	}
+	return wait.PollUntilContextTimeout(ctx, 10*time.Millisecond, time.Minute, true, func(context.Context) (bool, error) {
+		_, err := os.Stat(request)
+		return os.IsNotExist(err), nil
+	})
+}
+
 func TestClustersStartAtOnceAndAreSeparate(t *testing.T) {
 	count, err := strconv.Atoi(cmp.Or(os.Getenv("CLUSTERS"), "20"))
 	if err != nil || count < 1 {
@@ -50,6 +67,7 @@ func TestClustersStartAtOnceAndAreSeparate(t *testing.T) {
 	}
 	starts.Wait()
 	t.Logf("measured: %d clusters served a write after %.2f s", count, time.Since(began).Seconds())
-	// measure.py needs a sample of the idle servers.
-	time.Sleep(time.Second)
+	if err := awaitSample(t.Context()); err != nil {
+		t.Fatalf("measure.py took no sample: %v", err)
+	}
 }
