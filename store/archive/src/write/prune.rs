@@ -54,7 +54,8 @@ impl Pruner {
         // A record does not say which branch of a timeline this store has written.
         let is_branch = |it: &Timeline| it.name != it.last_folder().name.timeline();
         line.retain(|it| {
-            own.find_predecessor(it).is_some_and(|seen| !(seen.is_same_store && is_branch(it)))
+            let seen = own.find_predecessor(it);
+            seen.is_some_and(|seen| !(seen.is_kept || seen.is_same_store && is_branch(it)))
         });
         line.push(own);
         self.bytes = all.iter().map(Timeline::bytes).sum();

@@ -90,7 +90,7 @@ impl Resumption<'_> {
         // store.
         let (oldest, start) = (buffer.start(), buffer.end());
         let candidates = self.list_candidates(all, cluster_id, oldest);
-        let own = candidates.iter().copied().max_by_key(|it| it.end.index);
+        let own = candidates.iter().copied().max_by_key(|it| (it.start().is_some(), it.end.index));
         self.check_encryption(|| self.is_encrypted(own, all))?;
         let now_ms = buffer.clock().now_ms();
         let counted_ms = own.map_or(0, |it| count_uptime(it.last_folder(), &it.head));
@@ -115,8 +115,17 @@ impl Resumption<'_> {
             cluster_id,
             origin_ms: own.map_or(now_ms, |it| it.head.origin_ms),
             predecessors: match own {
-                Some(_) if candidates.len() > 1 => {
+                Some(_) if candidates.iter().filter(|it| it.start().is_some()).count() > 1 => {
                     all.iter().map(|it| record_unknown_store(it, uptime_ms)).collect()
+                }
+                // A timeline without a snapshot has no point that a restore could prefer. It is a
+                // former leader's late head, or the true past of a disk that was set back, and
+                // nothing in the archive tells which.
+                Some(own) if candidates.len() > 1 => {
+                    let records = list_predecessors(own, all, start, Some(ended_ms)).into_iter();
+                    let kept = records.map(|it| Predecessor { is_kept: true, ..it });
+                    let others = candidates.iter().filter(|it| it.name != own.name);
+                    kept.chain(others.map(|it| record_unknown_store(it, uptime_ms))).collect()
                 }
                 Some(own) => list_predecessors(own, all, start, Some(ended_ms)),
                 None => all.iter().map(|it| record_other_store(it, uptime_ms)).collect(),
@@ -137,7 +146,6 @@ impl Resumption<'_> {
         oldest: Position,
     ) -> Vec<&'a Timeline> {
         let earlier = || all.iter().filter(|it| it.leads_to(cluster_id, oldest));
-        // A former leader's late head is not followed: it looks like the head of a set-back disk.
         let is_followed = |it: &Timeline, later: &Timeline| {
             it.precedes(later)
                 || later.lost_parent.as_ref().is_some_and(|(_, end)| *end == it.end)
@@ -244,6 +252,7 @@ fn record_other_store(other: &Timeline, seen_uptime_ms: u64) -> Predecessor {
         index_max: other.end.index,
         uptime_ms: other.head.uptime_ms,
         seen_uptime_ms,
+        is_kept: false,
     }
 }
 
@@ -271,7 +280,8 @@ pub(super) fn record_handover(
         if let Some(known) = others.find(|it| it.timeline == seen.timeline)
             && Duration::from_millis(seen.uptime_ms.saturating_sub(known.uptime_ms)) <= overlap_max
         {
-            *known = Predecessor { index_max: known.index_max.max(seen.index_max), ..seen };
+            let (index_max, is_kept) = (known.index_max.max(seen.index_max), known.is_kept);
+            *known = Predecessor { index_max, is_kept, ..seen };
         }
     }
 }

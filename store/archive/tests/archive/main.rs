@@ -5,6 +5,7 @@ mod costs;
 mod damage;
 mod faults;
 mod format1;
+mod late_head;
 mod model;
 mod set_back;
 mod timelines;

@@ -428,26 +428,3 @@ fn a_gap_after_a_missing_folder_needs_no_choice_of_a_timeline() {
     world.archive(&store, &world.start(&store, settings()), "new");
     assert_eq!(world.restore(Target::Latest), "new");
 }
-
-#[test]
-fn the_late_head_of_a_former_leader_counts_as_another_store_after_a_gap() {
-    let world = World::default();
-    let store = world.create_store();
-    stop(world.start(&store, settings()));
-    store.lose_changes();
-    store.can_snapshot.store(false, Ordering::Relaxed);
-    drop(world.start(&store, settings()));
-    let mut late = world.bucket.files();
-    late.retain(|path, _| path.contains(".000002-"));
-    assert!(!late.is_empty());
-    late.keys().for_each(|path| world.bucket.replace(path, None));
-    store.can_snapshot.store(true, Ordering::Relaxed);
-    store.lose_changes();
-    stop(world.start(&store, settings()));
-    late.into_iter().for_each(|(path, content)| world.bucket.replace(&path, Some(content)));
-    store.lose_changes();
-    world.archive(&store, &world.start(&store, settings()), "new");
-    assert_has(world.restore(Target::Latest), "--timeline");
-    let newest = world.timelines().into_iter().max_by_key(|it| it.end.index).unwrap();
-    assert_eq!(restore(&world.open(), Some(&newest.name), Target::Latest), "new");
-}

@@ -1,0 +1,66 @@
+//! Tests a former leader whose new timeline reaches the archive after its successor has listed it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use engram_archive::*;
+
+use crate::model::*;
+
+/// Begins a timeline without a snapshot, and holds its files back until `meanwhile` has run.
+fn begin_late(world: &World, store: &Arc<OneKeyStore>, meanwhile: impl FnOnce()) {
+    let before = world.bucket.files();
+    store.lose_changes();
+    store.can_snapshot.store(false, Ordering::Relaxed);
+    drop(world.start(store, settings()));
+    store.can_snapshot.store(true, Ordering::Relaxed);
+    let mut late = world.bucket.files();
+    late.retain(|path, _| !before.contains_key(path));
+    assert!(!late.is_empty());
+    late.keys().for_each(|path| world.bucket.replace(path, None));
+    meanwhile();
+    late.into_iter().for_each(|(path, content)| world.bucket.replace(&path, Some(content)));
+}
+
+fn archive_after_gap(world: &World, store: &Arc<OneKeyStore>, value: &str) {
+    store.lose_changes();
+    let writer = world.start(store, settings());
+    world.archive(store, &writer, value);
+    stop(writer);
+}
+
+#[test]
+fn a_gap_after_a_late_head_needs_no_choice_of_a_timeline() {
+    for (successors, days) in [(1, 0), (2, 0), (1, 10)] {
+        let world = World::default();
+        let store = world.create_store();
+        stop(world.start(&store, settings()));
+        begin_late(&world, &store, || {
+            (0..successors).for_each(|_| archive_after_gap(&world, &store, "old"));
+        });
+        let writer = world.start(&store, settings());
+        world.archive_every((&store, &writer), DAY, days);
+        stop(writer);
+        for value in ["new", "newer"] {
+            archive_after_gap(&world, &store, value);
+            assert_eq!(world.restore(Target::Latest), value);
+        }
+    }
+}
+
+#[test]
+fn the_timelines_before_a_late_head_stay_and_the_later_ones_are_pruned() {
+    let world = World::default();
+    let store = world.create_store();
+    stop(world.start(&store, settings()));
+    begin_late(&world, &store, || archive_after_gap(&world, &store, "old"));
+    let files = world.bucket.files();
+    for value in ["new", "newer"] {
+        archive_after_gap(&world, &store, value);
+    }
+    store.lose_changes();
+    let writer = world.start(&store, ArchiveSettings { bytes_max: Some(1), ..settings() });
+    world.archive_every((&store, &writer), DAY, 9);
+    assert!(files.keys().all(|path| world.bucket.files().contains_key(path)));
+    assert_eq!((world.timelines().len(), &*world.restore(Target::Latest)), (4, "filler"));
+}
