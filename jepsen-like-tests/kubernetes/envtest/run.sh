@@ -20,7 +20,13 @@ unset USE_EXISTING_CLUSTER ENGRAM_TEST_CONTROLLERS "${!TEST_ASSET_@}"
 export CGO_ENABLED=0 KUBEBUILDER_ASSETS=$assets KUBECONFIG=/dev/null GINKGO_NO_COLOR=true
 failed=0
 for package; do
-  if ! go test -trimpath -gcflags=all=-dwarf=false -vet=off -count=1 -timeout=20m -exec "'$here/measure.py'" -v "$package" &>"$assets/log"; then
+  arguments=(-v "$package")
+  if [ "$package" = sigs.k8s.io/lws/test/integration/controllers ]; then
+    racy='resize should update the size of the replicas'
+    arguments+=("-ginkgo.skip=$racy")
+    echo "NOT RUN: LeaderWorkerSet, $racy: it relies on the delay of kube-apiserver's consistent lists"
+  fi
+  if ! go test -trimpath -gcflags=all=-dwarf=false -vet=off -count=1 -timeout=20m -exec "'$here/measure.py'" "${arguments[@]}" &>"$assets/log"; then
     failed=$((failed + 1))
     grep -A 12 -E '\[FAILED\]|^ *--- FAIL|^panic:|^# ' "$assets/log" || tail "$assets/log"
   fi
