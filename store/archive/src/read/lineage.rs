@@ -13,6 +13,9 @@ use super::timeline::Timeline;
 use crate::error::{ArchiveError, Result};
 use crate::time::{format_time, is_in_future};
 
+/// For how long a former leader may write after a gap, if its timeline could also be a copy's.
+const KEPT_OVERLAP_MS: u64 = 300_000;
+
 impl Timeline {
     /// Returns the records that this timeline has of another.
     pub(crate) fn list_records_of(&self, other: &Self) -> impl Iterator<Item = &Predecessor> {
@@ -23,9 +26,13 @@ impl Timeline {
     /// Returns the record of an earlier timeline, unless that timeline has gone on since.
     pub(crate) fn find_predecessor(&self, earlier: &Self) -> Option<&Predecessor> {
         self.list_records_of(earlier).find(|seen| {
-            earlier.name != self.name
-                && earlier.end.index <= seen.index_max
-                && (seen.is_same_store || earlier.head.uptime_ms <= seen.uptime_ms)
+            let overlap_ms = earlier.head.uptime_ms.saturating_sub(seen.uptime_ms);
+            let has_stopped = match (seen.is_same_store, seen.is_kept) {
+                (true, false) => true,
+                (true, true) => overlap_ms <= KEPT_OVERLAP_MS,
+                (false, _) => overlap_ms == 0,
+            };
+            earlier.name != self.name && earlier.end.index <= seen.index_max && has_stopped
         })
     }
 

@@ -122,13 +122,21 @@ impl Resumption<'_> {
                 // former leader's late head, or the true past of a disk that was set back, and
                 // nothing in the archive tells which.
                 Some(own) if candidates.len() > 1 => {
+                    let archive = &self.shared.settings.url;
+                    tracing::warn!(%archive, "the earlier timelines stay until you delete them");
                     let records = list_predecessors(own, all, start, Some(ended_ms)).into_iter();
                     let kept = records.map(|it| Predecessor { is_kept: true, ..it });
                     let others = candidates.iter().filter(|it| it.name != own.name);
                     kept.chain(others.map(|it| record_unknown_store(it, uptime_ms))).collect()
                 }
                 Some(own) => list_predecessors(own, all, start, Some(ended_ms)),
-                None => all.iter().map(|it| record_other_store(it, uptime_ms)).collect(),
+                None => {
+                    // This store may be the original, which a copy has passed.
+                    let mut records = all.iter().flat_map(|it| &it.head.predecessors);
+                    let is_kept = records.any(|it| it.is_kept && it.index_max >= start.index);
+                    let seen = all.iter().map(|it| record_other_store(it, uptime_ms));
+                    seen.map(|it| Predecessor { is_kept, ..it }).collect()
+                }
             },
             uptime_ms,
             began_uptime_ms: uptime_ms,

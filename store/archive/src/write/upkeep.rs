@@ -338,6 +338,12 @@ impl UpkeepStep<'_> {
         let (shared, plain_bytes) = (self.shared, self.shared.state.lock().written.plain);
         // The next attempt prunes first, in case the volume is full.
         self.upkeep.last_survey = None;
+        // Order: a member that still leads after it has stored its head knows that the next leader
+        // will see that head. So a timeline that a successor has missed gets no snapshot.
+        if self.session()?.head.snapshot.is_none() {
+            (self.flush)()?;
+            shared.source.catch_up()?;
+        }
         shared.source.snapshot(&|position, write| {
             let (now, time_ms) = (shared.now(), shared.buffer.clock().now_ms());
             let (session, storage) = (self.upload_until(position)?, shared.storage()?);

@@ -7,13 +7,17 @@ use engram_archive::*;
 
 use crate::model::*;
 
-/// Begins a timeline without a snapshot, and holds its files back until `meanwhile` has run.
-fn begin_late(world: &World, store: &Arc<OneKeyStore>, meanwhile: impl FnOnce()) {
-    let before = world.bucket.files();
+fn begin_without_snapshot(world: &World, store: &Arc<OneKeyStore>) {
     store.lose_changes();
     store.can_snapshot.store(false, Ordering::Relaxed);
     drop(world.start(store, settings()));
     store.can_snapshot.store(true, Ordering::Relaxed);
+}
+
+/// Begins a timeline without a snapshot, and holds its files back until `meanwhile` has run.
+fn begin_late(world: &World, store: &Arc<OneKeyStore>, meanwhile: impl FnOnce()) {
+    let before = world.bucket.files();
+    begin_without_snapshot(world, store);
     let mut late = world.bucket.files();
     late.retain(|path, _| !before.contains_key(path));
     assert!(!late.is_empty());
@@ -63,4 +67,52 @@ fn the_timelines_before_a_late_head_stay_and_the_later_ones_are_pruned() {
     world.archive_every((&store, &writer), DAY, 9);
     assert!(files.keys().all(|path| world.bucket.files().contains_key(path)));
     assert_eq!((world.timelines().len(), &*world.restore(Target::Latest)), (4, "filler"));
+}
+
+#[test]
+fn a_former_leader_takes_no_snapshot_for_a_timeline_that_its_successor_has_missed() {
+    let world = World::default();
+    let [former, store] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&former, settings()));
+    former.lose_changes();
+    world.bucket.limit_size(Some(world.bucket.bytes()));
+    let writer = world.start(&former, settings());
+    world.bucket.limit_size(None);
+    former.is_replaced.store(true, Ordering::Relaxed);
+    store.lose_changes();
+    archive_after_gap(&world, &store, "new");
+    world.step(&writer, MINUTE);
+    assert_eq!((world.timelines().len(), &*world.restore(Target::Latest)), (3, "new"));
+}
+
+/// Returns a store with its writer, after a copy whose first timeline has no snapshot has passed it.
+fn pass_with_copy(world: &World) -> (Arc<OneKeyStore>, ArchiveWriter) {
+    let [original, copy] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&original, settings()));
+    (0..30).for_each(|_| copy.lose_changes());
+    begin_without_snapshot(world, &copy);
+    original.lose_changes();
+    let writer = world.start(&original, settings());
+    world.archive_every((&original, &writer), DAY, 9);
+    archive_after_gap(world, &copy, "copy");
+    (original, writer)
+}
+
+#[test]
+fn a_restore_needs_a_choice_if_a_kept_timeline_goes_on() {
+    let world = World::default();
+    let (original, writer) = pass_with_copy(&world);
+    world.archive_every((&original, &writer), 10 * MINUTE, 1);
+    assert_has(world.restore(Target::Latest), "--timeline");
+}
+
+#[test]
+fn the_store_of_a_kept_timeline_does_not_prune_a_copy_after_a_restart() {
+    let world = World::default();
+    let (original, writer) = pass_with_copy(&world);
+    stop(writer);
+    original.buffer.reset(original.position());
+    world.archive_every((&original, &world.start(&original, settings())), DAY, 9);
+    let read = |it: &Timeline| restore(&world.open(), Some(&it.name), Target::Latest);
+    assert!(world.timelines().iter().any(|it| read(it) == "copy"));
 }

@@ -46,6 +46,7 @@ impl World {
             clock,
             state: Mutex::default(),
             leads: true.into(),
+            is_replaced: false.into(),
             can_snapshot: true.into(),
             is_upgraded: false.into(),
             keys: Mutex::default(),
@@ -162,6 +163,8 @@ pub(crate) struct OneKeyStore {
     /// The position and the only row of the snapshot.
     state: Mutex<(Position, Vec<u8>)>,
     pub(crate) leads: AtomicBool,
+    /// Whether another member leads, which this one learns when it catches up.
+    pub(crate) is_replaced: AtomicBool,
     pub(crate) can_snapshot: AtomicBool,
     pub(crate) is_upgraded: AtomicBool,
     /// The keys of the `engram cluster`, if the store belongs to one.
@@ -231,6 +234,7 @@ impl ArchiveSource for OneKeyStore {
     }
 
     fn catch_up(&self) -> Result<()> {
+        self.leads.fetch_and(!self.is_replaced.load(Ordering::Relaxed), Ordering::Relaxed);
         Ok(())
     }
 
