@@ -15,6 +15,7 @@ use super::ClusterKeys;
 use super::follow::Follower;
 use super::resume::{Resumption, start_after};
 use super::shared::{Session, Shared};
+use super::upkeep::interrupted;
 use crate::error::{ArchiveError, Result};
 use crate::format::{self, BATCHES, CHANGES, Entries, FolderName, HEAD, KEYS};
 
@@ -102,11 +103,11 @@ impl Uploader {
         }
     }
 
-    /// Uploads the whole buffer at once, if the member is the writer.
+    /// Uploads the whole buffer at once. Fails if the member is not the writer.
     pub(super) fn flush(&mut self) -> Result<()> {
         match self.role {
             Role::Writing => self.upload(Some(self.shared.buffer.end().index)),
-            _ => Ok(()),
+            _ => Err(interrupted()),
         }
     }
 

@@ -130,13 +130,9 @@ impl Resumption<'_> {
                     kept.chain(others.map(|it| record_unknown_store(it, uptime_ms))).collect()
                 }
                 Some(own) => list_predecessors(own, all, start, Some(ended_ms)),
-                None => {
-                    // This store may be the original, which a copy has passed.
-                    let mut records = all.iter().flat_map(|it| &it.head.predecessors);
-                    let is_kept = records.any(|it| it.is_kept && it.index_max >= start.index);
-                    let seen = all.iter().map(|it| record_other_store(it, uptime_ms));
-                    seen.map(|it| Predecessor { is_kept, ..it }).collect()
-                }
+                // Without records, every other timeline counts as running beside this one.
+                None if may_be_passed(all, cluster_id, start) => Vec::new(),
+                None => all.iter().map(|it| record_other_store(it, uptime_ms)).collect(),
             },
             uptime_ms,
             began_uptime_ms: uptime_ms,
@@ -189,6 +185,15 @@ impl Resumption<'_> {
             None => Ok(timeline.head.snapshot_keys != 0),
         }
     }
+}
+
+/// Returns whether a store at `position` may have written a kept timeline, which a copy has passed.
+fn may_be_passed(all: &[Timeline], cluster_id: u64, position: Position) -> bool {
+    let next = Position { index: position.index + 1, ..position };
+    all.iter().filter(|it| it.leads_to(cluster_id, next)).any(|own| {
+        let mut records = all.iter().flat_map(|it| it.list_records_of(own));
+        records.any(|it| it.is_kept && it.index_max >= position.index)
+    })
 }
 
 /// Returns the first head of a folder that continues another at its end.

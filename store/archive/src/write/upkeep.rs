@@ -103,7 +103,7 @@ fn is_ahead(timeline: &Timeline, session: &Session, buffer: &ChangeBuffer) -> bo
         && (timeline.head.origin_ms != session.head.origin_ms || !buffer.contains(timeline.end))
 }
 
-fn interrupted() -> ArchiveError {
+pub(super) fn interrupted() -> ArchiveError {
     ArchiveError::Unavailable("the upload of changes was interrupted".to_owned())
 }
 
@@ -340,7 +340,7 @@ impl UpkeepStep<'_> {
         self.upkeep.last_survey = None;
         // Order: a member that still leads after it has stored its head knows that the next leader
         // will see that head. So a timeline that a successor has missed gets no snapshot.
-        if self.session()?.head.snapshot.is_none() {
+        if !shared.settings.is_local && self.session()?.head.snapshot.is_none() {
             (self.flush)()?;
             shared.source.catch_up()?;
         }

@@ -116,3 +116,44 @@ fn the_store_of_a_kept_timeline_does_not_prune_a_copy_after_a_restart() {
     let read = |it: &Timeline| restore(&world.open(), Some(&it.name), Target::Latest);
     assert!(world.timelines().iter().any(|it| read(it) == "copy"));
 }
+
+#[test]
+fn a_restored_store_prunes_the_earlier_timelines_although_some_were_kept() {
+    let world = World::default();
+    let [store, restored] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&store, settings()));
+    begin_late(&world, &store, || archive_after_gap(&world, &store, "old"));
+    archive_after_gap(&world, &store, "new");
+    restored.raise_revision();
+    restored.buffer.reset(restored.position());
+    world.archive_every((&restored, &world.start(&restored, settings())), DAY, 9);
+    assert_eq!((world.timelines().len(), &*world.restore(Target::Latest)), (1, "filler"));
+}
+
+#[test]
+fn a_local_archive_gets_its_first_snapshot_without_a_quorum() {
+    let world = World::default();
+    let store = world.create_store();
+    let local = ArchiveSettings { is_local: true, ..settings() };
+    let writer = world.create_writer(&store, local, world.bucket.clone());
+    writer.upload();
+    store.has_quorum.store(false, Ordering::Relaxed);
+    world.step(&writer, MINUTE);
+    assert_eq!(world.restore(Target::Latest), "first");
+}
+
+#[test]
+fn a_leader_that_is_elected_again_stores_no_snapshot_before_its_head() {
+    let world = World::default();
+    let store = world.create_store();
+    world.bucket.limit_size(Some(0));
+    let writer = world.start(&store, settings());
+    store.leads.store(false, Ordering::Relaxed);
+    writer.upload();
+    store.leads.store(true, Ordering::Relaxed);
+    world.bucket.limit_size(None);
+    writer.maintain();
+    assert_eq!(world.list_files(""), [""; 0]);
+    world.step(&writer, SECOND);
+    assert_eq!(world.restore(Target::Latest), "first");
+}

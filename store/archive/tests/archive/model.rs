@@ -47,6 +47,7 @@ impl World {
             state: Mutex::default(),
             leads: true.into(),
             is_replaced: false.into(),
+            has_quorum: true.into(),
             can_snapshot: true.into(),
             is_upgraded: false.into(),
             keys: Mutex::default(),
@@ -166,6 +167,7 @@ pub(crate) struct OneKeyStore {
     /// Whether another member leads, which this one learns when it catches up.
     pub(crate) is_replaced: AtomicBool,
     pub(crate) can_snapshot: AtomicBool,
+    pub(crate) has_quorum: AtomicBool,
     pub(crate) is_upgraded: AtomicBool,
     /// The keys of the `engram cluster`, if the store belongs to one.
     pub(crate) keys: Mutex<Option<&'static str>>,
@@ -234,6 +236,9 @@ impl ArchiveSource for OneKeyStore {
     }
 
     fn catch_up(&self) -> Result<()> {
+        if !self.has_quorum.load(Ordering::Relaxed) {
+            return Err(ArchiveError::Unavailable("no leader".to_owned()));
+        }
         self.leads.fetch_and(!self.is_replaced.load(Ordering::Relaxed), Ordering::Relaxed);
         Ok(())
     }
