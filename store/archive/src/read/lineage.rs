@@ -87,12 +87,16 @@ impl Timeline {
             return Ok(best);
         }
         let (name, first) = (&best.name, best.start().unwrap_or(best.end).revision);
+        // A folder's number is higher than all that its writer has seen.
+        let number = best.last_folder().name.number;
+        let is_later =
+            |it: &Self| best.precedes(it) || it.list_folders().all(|it| it.name.number > number);
         let is_ahead = |it: &&Self| match it.start() {
             Some(_) => it.has_begun_at(target) && it.end.revision > first,
             None => {
                 let began = Position { time_ms: it.head.began_ms, ..Position::default() };
                 // A change of users or limits raises no revision.
-                let has_changes = best.precedes(it) && !it.changes.files().is_empty();
+                let has_changes = is_later(it) && !it.changes.files().is_empty();
                 target.includes(began) && (it.end.revision > best.end.revision || has_changes)
             }
         };

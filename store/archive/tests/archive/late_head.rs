@@ -157,3 +157,13 @@ fn a_leader_that_is_elected_again_stores_no_snapshot_before_its_head() {
     world.step(&writer, SECOND);
     assert_eq!(world.restore(Target::Latest), "first");
 }
+
+#[test]
+fn a_restore_needs_a_choice_if_the_store_of_a_kept_timeline_begins_one_without_a_snapshot() {
+    let world = World::default();
+    let (original, writer) = pass_with_copy(&world);
+    stop(writer);
+    original.can_snapshot.store(false, Ordering::Relaxed);
+    archive_after_gap(&world, &original, "live");
+    assert_has(world.restore(Target::Latest), "--timeline");
+}
