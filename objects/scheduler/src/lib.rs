@@ -17,6 +17,7 @@ mod failure;
 mod framework;
 mod inputs;
 mod metrics;
+mod pod_metrics;
 mod quantity;
 mod queue;
 mod snapshot;
@@ -52,6 +53,7 @@ use writer::SchedulerWriter;
 
 pub use framework::config::error::ConfigFieldError;
 pub use framework::config::{SchedulerConfig, SchedulerConfigError};
+pub use pod_metrics::render_pod_metrics;
 
 /// Runs the scheduler until shutdown.
 pub async fn run(context: Context, config: SchedulerConfig) {
@@ -120,6 +122,7 @@ impl Scheduler {
 
     async fn work(mut self) {
         self.writer.objects.synced().await;
+        let _published = pod_metrics::publish(&self.writer.objects.pods);
         let pool = supervise::current().add_pool(1);
         self.apply_first_lists();
         loop {

@@ -48,6 +48,7 @@ use crate::flags::{Flag, GivenFlags, supported};
 /// kube-controller-manager and kube-scheduler, which kubeadm probes.
 const CONTROLLERS_PORT: u16 = 10257;
 const SCHEDULER_PORT: u16 = 10259;
+const POD_METRICS_PATH: &str = "/metrics/resources";
 const CONNECTIONS_MAX: usize = 256;
 /// The maximum lifetime of a connection. Each connection carries a single request.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -296,14 +297,27 @@ impl HealthServer {
     }
 
     async fn respond(&self, request: &Parts) -> Response<Bytes> {
-        let Err(status) = self.authorize(request).await else {
-            return serve_diagnostics(self, &request.uri, &request.headers);
+        let status = match self.authorize(request).await {
+            Ok(())
+                if request.uri.path() == POD_METRICS_PATH
+                    && self.invoked_as != CalledAs::ControllerManager =>
+            {
+                match tokio::task::spawn_blocking(scheduler::render_pod_metrics).await {
+                    Ok(page) => {
+                        return build_text(
+                            StatusCode::OK,
+                            "text/plain; version=0.0.4",
+                            page.into(),
+                        );
+                    }
+                    Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
+                }
+            }
+            Ok(()) => return serve_diagnostics(self, &request.uri, &request.headers),
+            Err(status) => status,
         };
-        let mut response = Response::new(status.canonical_reason().unwrap_or_default().into());
-        *response.status_mut() = status;
-        let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-        response.headers_mut().insert(CONTENT_TYPE, plain);
-        response
+        let reason = status.canonical_reason().unwrap_or_default();
+        build_text(status, "text/plain; charset=utf-8", reason.into())
     }
 
     async fn authorize(&self, request: &Parts) -> Result<(), StatusCode> {
@@ -321,6 +335,13 @@ impl HealthServer {
             _ => Err(StatusCode::FORBIDDEN),
         }
     }
+}
+
+fn build_text(status: StatusCode, media: &'static str, body: Bytes) -> Response<Bytes> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media));
+    response
 }
 
 impl Diagnostics for HealthServer {

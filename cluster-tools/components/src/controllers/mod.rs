@@ -206,6 +206,7 @@ impl ControllersSetup {
             _ => read_controller_flags(args, invoked_as, &mut options)?,
         };
         given.warnings.extend(crate::gates::list_unmet(&given).into_iter().map(|it| it.warning));
+        given.warnings.append(&mut options.scheduler.warnings);
         rate_flags::read(&mut given, &mut options)?;
         options.elections = election_flags::read(&mut given, invoked_as, &options.identity)?;
         let shutdown_timeout = duration(&given, "controller-shutdown-timeout")?;

@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::Node;
 pub(super) use index::{NodeCounts, PodIndex};
 pub(super) use node::{HOSTNAME_LABEL, NodeInfo, NodeView, ZONE_LABEL};
 pub(super) use pod::{AffinityEffect, AffinityRule, PodInfo, nominated_node};
-pub(super) use resources::{Resources, is_sidecar};
+pub(super) use resources::{Resources, declared_limits, declared_requests, is_sidecar};
 pub(super) use unseen::{UnseenWrites, VictimDeletion};
 
 pub(crate) const DEFAULT_NAME: &str = "default-scheduler";

@@ -118,6 +118,36 @@ pub(super) fn requests(pod: &Pod, spec: &PodSpec, for_scores: bool) -> Resources
     total
 }
 
+/// Returns the requests in a pod's spec, with its overhead.
+pub(crate) fn declared_requests(spec: &PodSpec) -> Resources {
+    let mut total = sum_declared(spec, requests_in);
+    total.add(&Resources::parse(spec.overhead.as_ref()), 1);
+    total
+}
+
+/// Returns the limits in a pod's spec. The overhead counts only for resources that have a limit.
+pub(crate) fn declared_limits(spec: &PodSpec) -> Resources {
+    let mut total = sum_declared(spec, |it| it.as_ref()?.limits.as_ref());
+    for (name, amount) in Resources::parse(spec.overhead.as_ref()).iter() {
+        if total.get(name) != 0 {
+            *total.entry(name) += amount;
+        }
+    }
+    total
+}
+
+fn sum_declared(
+    spec: &PodSpec,
+    select: fn(&Option<ResourceRequirements>) -> Option<&Quantities>,
+) -> Resources {
+    let mut total = peak(spec, &|container| Resources::parse(select(&container.resources)));
+    let pod_level = Resources::parse(select(&spec.resources));
+    for name in select(&spec.resources).into_iter().flat_map(Quantities::keys) {
+        *total.entry(name) = pod_level.get(name);
+    }
+    total
+}
+
 /// Returns a container's requests as specified, as allocated by the node, and as actually in
 /// effect.
 fn resize_stages<'a>(

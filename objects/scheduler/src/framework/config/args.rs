@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{NodeAffinity, TopologySpreadConstraint};
 use serde::Deserialize;
-use serde_json::{Map, Value, from_value};
+use serde_json::{Map, Value};
+use serde_path_to_error::deserialize;
 use values::selector::Operator;
 
 use super::error::FieldProblem::{self, MustBe, Rule};
@@ -33,14 +34,14 @@ impl PluginArgs {
         args.retain(|field, _| field != "apiVersion" && field != "kind");
         let args = Value::Object(args);
         let outcome = match plugin {
-            "DefaultPreemption" => from_value(args).map(|args| self.preemption = args),
-            "DynamicResources" => from_value(args).map(|args| self.devices = args),
-            "InterPodAffinity" => from_value(args).map(|args| self.pod_affinity = args),
-            "NodeAffinity" => from_value(args).map(|args| self.node_affinity = args),
-            "NodeResourcesBalancedAllocation" => from_value(args).map(|args| self.balance = args),
-            "NodeResourcesFit" => from_value(args).map(|args| self.fit = args),
-            "PodTopologySpread" => from_value(args).map(|args| self.spread = args),
-            "VolumeBinding" => from_value(args).map(|args| self.volume_binding = args),
+            "DefaultPreemption" => deserialize(args).map(|args| self.preemption = args),
+            "DynamicResources" => deserialize(args).map(|args| self.devices = args),
+            "InterPodAffinity" => deserialize(args).map(|args| self.pod_affinity = args),
+            "NodeAffinity" => deserialize(args).map(|args| self.node_affinity = args),
+            "NodeResourcesBalancedAllocation" => deserialize(args).map(|args| self.balance = args),
+            "NodeResourcesFit" => deserialize(args).map(|args| self.fit = args),
+            "PodTopologySpread" => deserialize(args).map(|args| self.spread = args),
+            "VolumeBinding" => deserialize(args).map(|args| self.volume_binding = args),
             // Compat: arguments for other plugins are ignored without an error.
             _ => Ok(()),
         };
@@ -234,6 +235,7 @@ pub(crate) struct SpreadArgs {
 #[derive(Debug, Default, PartialEq, Deserialize)]
 pub(crate) enum SpreadDefaulting {
     #[default]
+    #[serde(alias = "")]
     System,
     List,
 }

@@ -45,7 +45,7 @@ pub(crate) enum FieldProblem {
     DuplicatePlugin(String),
     /// The arguments of a plugin have an unknown field, or a field of the wrong type.
     #[error(transparent)]
-    ArgsSchema(#[from] serde_json::Error),
+    ArgsSchema(#[from] serde_path_to_error::Error<serde_json::Error>),
     /// The arguments of a plugin have an invalid value.
     #[error(transparent)]
     ArgsValue(Box<ConfigFieldError>),

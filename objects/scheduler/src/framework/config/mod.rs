@@ -6,6 +6,7 @@
 pub(crate) mod args;
 pub(crate) mod error;
 mod profile;
+mod warnings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ pub enum SchedulerConfigError {
     Syntax(#[from] Box<serde_saphyr::Error>),
     /// A field is unknown or has the wrong type.
     #[error(transparent)]
-    Schema(#[from] serde_json::Error),
+    Schema(#[from] serde_path_to_error::Error<serde_json::Error>),
     /// A value is invalid.
     #[error(transparent)]
     Invalid(#[from] ConfigFieldError),
@@ -59,6 +60,8 @@ pub struct SchedulerConfig {
     pub(crate) backoff_max: Duration,
     /// How long an unschedulable pod waits before it is retried even though nothing changed.
     pub parked_max: Duration,
+    /// The mistakes for which kube-scheduler would not start. The caller logs them.
+    pub warnings: Vec<String>,
     pub(crate) process_fields: BTreeMap<&'static str, Value>,
 }
 
@@ -92,6 +95,7 @@ impl SchedulerConfig {
     pub fn parse(text: &str) -> Result<Self, SchedulerConfigError> {
         let mut tree: Value = serde_saphyr::from_str(text).map_err(Box::new)?;
         remove_nulls(&mut tree);
+        let warnings = warnings::find_warnings(&tree);
         let mut take = |field: &str| tree.as_object_mut()?.remove(field);
         for (field, wanted) in [("apiVersion", API_VERSION), ("kind", KIND)] {
             let is_right = take(field).is_some_and(|given| given == wanted);
@@ -99,8 +103,8 @@ impl SchedulerConfig {
         }
         let process_fields = PROCESS_FIELDS.into_iter().filter_map(|it| Some((it, take(it)?)));
         let process_fields = process_fields.collect();
-        let file: SchedulerFile = serde_json::from_value(tree)?;
-        Ok(Self { process_fields, ..file.resolve()? })
+        let file: SchedulerFile = serde_path_to_error::deserialize(tree)?;
+        Ok(Self { warnings, process_fields, ..file.resolve()? })
     }
 
     /// Takes a field that configures the process, such as `leaderElection`. The scheduler warns
@@ -149,6 +153,7 @@ impl SchedulerFile {
             backoff_first: Duration::from_secs(first.into()),
             backoff_max: Duration::from_secs(max.into()),
             parked_max: Duration::from_secs(300),
+            warnings: Vec::new(),
             process_fields: BTreeMap::new(),
         })
     }
