@@ -75,7 +75,20 @@ profiles:
 - schedulerName: impatient
   pluginConfig:
   - {name: DynamicResources, args: {filterTimeout: 50ms}}
+- {schedulerName: most-nodes, percentageOfNodesToScore: 95}
+- schedulerName: peaceful
+  plugins:
+    postFilter: {disabled: [{name: "*"}]}
 extenders:
+- urlPrefix: http://$EXTENDER/silent
+  filterVerb: filter
+  httpTimeout: 4s
+  ignorable: true
+  managedResources: [{name: a.test/silence, ignoredByScheduler: true}]
+- urlPrefix: http://$EXTENDER/counter
+  filterVerb: filter
+  nodeCacheCapable: true
+  managedResources: [{name: a.test/count, ignoredByScheduler: true}]
 - urlPrefix: http://$EXTENDER/seats
   filterVerb: filter
   nodeCacheCapable: true

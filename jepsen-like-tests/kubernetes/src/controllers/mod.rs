@@ -20,6 +20,7 @@ mod pair;
 mod path;
 mod player;
 mod random;
+mod scheduler_process;
 mod script;
 mod snapshot;
 mod stage;
@@ -84,17 +85,23 @@ pub struct ScenarioFlags {
     keep: Option<PathBuf>,
 }
 
+impl ScenarioFlags {
+    fn selects(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|part| name.contains(part))
+    }
+}
+
 /// Runs the scenarios and prints the differences.
 ///
 /// *Errors*: a scenario failed, or a cluster did not start.
 pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
     let mut scripts = read(&flags.file, flags.seed, flags.random)?;
-    scripts
-        .retain(|it| flags.only.is_empty() || flags.only.iter().any(|part| it.name.contains(part)));
+    scripts.retain(|it| flags.selects(&it.name));
     scripts.retain(|it| it.is_sample || !flags.sample);
     scripts.retain(|it| !((it.is_undisturbed || it.has_outages) && flags.faults));
-    ensure!(!scripts.is_empty(), "no scenario is selected");
-    let count = scripts.len() as u64;
+    let cases = scheduler_process::select(flags);
+    let count = (scripts.len() + cases.len()) as u64;
+    ensure!(count > 0, "no scenario is selected");
 
     let parent = std::path::absolute(flags.keep.clone().unwrap_or_else(std::env::temp_dir))?;
     std::fs::create_dir_all(&parent)?;
@@ -110,7 +117,8 @@ pub async fn run(programs: &Programs, flags: &ScenarioFlags) -> Result<()> {
         let folder = folder.path().join(format!("pair-{number}"));
         pair::play_all(programs, &folder, flags, waiting).await
     });
-    let failed: u64 = try_join_all(pairs).await?.into_iter().sum();
+    let mut failed: u64 = try_join_all(pairs).await?.into_iter().sum();
+    failed += scheduler_process::run(programs, folder.path(), flags, &cases).await?;
     let again: Vec<_> = std::env::args().collect();
     let suite = if flags.faults { "controllers with faults" } else { "controller scenarios" };
     rig::finish(suite, count - failed, failed, &again.join(" "))

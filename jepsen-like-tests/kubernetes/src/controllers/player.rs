@@ -194,6 +194,11 @@ impl<'a> Player<'a> {
             ObjectWrite::Evict => {
                 ("POST", JSON, json!({"apiVersion": "policy/v1", "kind": "Eviction"}))
             }
+            ObjectWrite::Bind(node) => (
+                "POST",
+                JSON,
+                json!({"apiVersion": "v1", "kind": "Binding", "target": {"name": node}}),
+            ),
         };
         let kind = self.mirror.kind(kind)?;
         let objects = self.select(kind, which).await?;
@@ -202,7 +207,7 @@ impl<'a> Player<'a> {
         for object in objects {
             let name = text(&object["metadata"]["name"]);
             match write {
-                ObjectWrite::Evict => body["metadata"]["name"] = name.into(),
+                ObjectWrite::Evict | ObjectWrite::Bind(_) => body["metadata"]["name"] = name.into(),
                 // The UID precondition keeps a retried request from deleting a successor with the
                 // same name.
                 ObjectWrite::Delete(_) => {

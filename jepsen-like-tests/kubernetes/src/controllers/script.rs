@@ -56,6 +56,8 @@ pub(super) enum ObjectWrite {
     /// Deletes the object with these DeleteOptions.
     Delete(&'static str),
     Evict,
+    /// Binds the pod to this node.
+    Bind(String),
 }
 
 /// The condition that a `wait` step waits for.
@@ -147,6 +149,12 @@ impl Script {
                 let (kind, path) = split_first_word(rest);
                 self.ignored.push((kind.to_owned(), path.trim().to_owned()));
             }
+            ("repeat", rest) => {
+                let (count, step) = split_first_word(rest);
+                for number in 1..=count.parse::<u16>()? {
+                    self.add(&substitute(step, "$I", &number.to_string()))?;
+                }
+            }
             _ => {
                 let step = parse_step(statement, false)?;
                 self.has_outages |= matches!(step, ScriptStep::Outage(_));
@@ -177,6 +185,7 @@ fn parse_step(statement: &str, expects_rejection: bool) -> Result<ScriptStep> {
         "patch" => write(first, second, ObjectWrite::Patch(rest.to_owned())),
         "delete" => write(first, second, ObjectWrite::Delete(delete_options(rest)?)),
         "evict" => write("pod/eviction", first, ObjectWrite::Evict),
+        "bind" => write("pod/binding", first, ObjectWrite::Bind(second.to_owned())),
         _ if expects_rejection => bail!("`refused` does not apply to {verb}"),
         "refused" => parse_step(arguments, true),
         "stop" | "start" => {

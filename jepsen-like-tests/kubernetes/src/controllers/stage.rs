@@ -49,7 +49,8 @@ const SETTINGS: &[&str] = &[
 ];
 
 /// The scheduler's configuration files in the folder of the scenarios. The first is the default.
-const SCHEDULER_CONFIGS: [&str; 2] = ["scheduler-config.yaml", "scheduler-batches.yaml"];
+const SCHEDULER_CONFIGS: [&str; 3] =
+    ["scheduler-config.yaml", "scheduler-batches.yaml", "scheduler-tls.yaml"];
 
 /// The certificate that both sides publish in each namespace, and its key, with which they sign
 /// certificates and the tokens in Secrets.
@@ -97,10 +98,13 @@ pub(super) async fn define_widgets(side: &Side) -> Result<()> {
 
 /// Writes the controllers' configuration files and returns their flags for scenarios.
 pub(super) async fn settings(side: &Side, api: Api) -> Result<Vec<String>> {
+    let extenders = extender::find_server().await?;
+    extenders.write_credentials(&side.folder)?;
     for name in SCHEDULER_CONFIGS {
         let config = std::fs::read_to_string(Path::new(super::FOLDER).join(name))?
             .replace("$KUBECONFIG", &side.kubeconfig.to_string_lossy())
-            .replace("$EXTENDER", &extender::find_address().await?.to_string());
+            .replace("$EXTENDER", &extenders.address.to_string())
+            .replace("$TLS_EXTENDER", &extenders.tls_address.to_string());
         std::fs::write(side.folder.join(name), config)?;
     }
     let mut flags: Vec<String> = SETTINGS.iter().map(|&flag| flag.to_owned()).collect();
@@ -194,7 +198,8 @@ pub(super) fn start_scheduler(
     }
 }
 
-fn start(
+/// Starts a program with the side's kubeconfig, and without leader election.
+pub(super) fn start(
     side: &Side,
     name: &str,
     program: &Path,

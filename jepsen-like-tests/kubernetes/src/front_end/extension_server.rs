@@ -3,7 +3,6 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -15,9 +14,6 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use rig::sockets::{load_identity, load_roots};
-use rustls::ServerConfig;
-use rustls::server::WebPkiClientVerifier;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -44,13 +40,10 @@ impl SampleServer {
     /// Starts the stub server on a free local port. The server offers aggregated discovery and
     /// OpenAPI documents only if `is_new` is true.
     pub(super) async fn start(certificates: &Certificates, is_new: bool) -> Result<Self> {
-        let roots = load_roots(&certificates.ca.pair.certificate);
-        let tls = ServerConfig::builder()
-            .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.into()).build()?)
-            .with_cert_resolver(load_identity(&certificates.chain("garden.default.svc")));
+        let acceptor = certificates.build_acceptor("garden.default.svc")?;
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let (port, mut task) = (listener.local_addr()?.port(), JoinSet::new());
-        task.spawn(serve(listener, Arc::new(tls).into(), is_new));
+        task.spawn(serve(listener, acceptor, is_new));
         Ok(Self { port, _task: task })
     }
 }

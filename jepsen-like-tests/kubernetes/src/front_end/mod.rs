@@ -23,7 +23,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use self::extension_server::SampleServer;
-use self::sockets::Certificates;
+pub(crate) use self::sockets::Certificates;
 use crate::client::Client;
 use crate::diff::compare::compare;
 use crate::diff::conversation::Conversation;

@@ -11,13 +11,16 @@ use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use rig::sockets::{load_identity, load_roots};
 use rig::x509::{DAY, Issuer, Pair, now};
+use rustls::ServerConfig;
+use rustls::server::WebPkiClientVerifier;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, client_async};
@@ -30,12 +33,12 @@ use crate::sides::TOKEN;
 pub(super) type TlsSocket = TlsStream<TcpStream>;
 
 /// A certificate authority that is generated for one test run and issues its TLS certificates.
-pub(super) struct Certificates {
-    pub(super) ca: Issuer,
+pub(crate) struct Certificates {
+    pub(crate) ca: Issuer,
 }
 
 impl Certificates {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { ca: Issuer::new("front-end") }
     }
 
@@ -44,8 +47,17 @@ impl Certificates {
     }
 
     /// Issues a certificate and key for a client or server with this name.
-    pub(super) fn chain(&self, name: &str) -> Pair {
+    pub(crate) fn chain(&self, name: &str) -> Pair {
         self.ca.issue_for_hosts(name, &[name], 1, now() - DAY..now() + DAY)
+    }
+
+    /// Returns the TLS settings of a server with this name, which needs a client certificate.
+    pub(crate) fn build_acceptor(&self, name: &str) -> Result<TlsAcceptor> {
+        let roots = load_roots(&self.ca.pair.certificate);
+        let tls = ServerConfig::builder()
+            .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.into()).build()?)
+            .with_cert_resolver(load_identity(&self.chain(name)));
+        Ok(Arc::new(tls).into())
     }
 
     /// Returns the flags for an API server that acts as the proxy `front` and trusts authenticating
