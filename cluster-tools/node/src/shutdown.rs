@@ -34,17 +34,19 @@ pub(super) async fn report(host: &NodeHost) {
     let reporting = timeout(REPORT_TIMEOUT, async {
         let api = node_api(host).await?;
         let path = format!("/api/v1/nodes/{}", host.name);
-        let mut node = api.get(&path).await?;
         let now = format!("{:.0}", jiff::Timestamp::now());
-        let conditions = node["status"]["conditions"].as_array_mut().into_iter().flatten();
-        for condition in conditions.filter(|it| it["type"] == "Ready") {
-            *condition = json!({
-                "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown",
-                "message": "node is shutting down", "lastHeartbeatTime": now,
-                "lastTransitionTime": now,
-            });
-        }
-        anyhow::Ok(api.replace(&format!("{path}/status"), &node).await?)
+        let mark = |node: &mut serde_json::Value| {
+            let conditions = node["status"]["conditions"].as_array_mut().into_iter().flatten();
+            for condition in conditions.filter(|it| it["type"] == "Ready") {
+                *condition = json!({
+                    "type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown",
+                    "message": "node is shutting down", "lastHeartbeatTime": now,
+                    "lastTransitionTime": now,
+                });
+            }
+            true
+        };
+        anyhow::Ok(api.update(&path, "/status", mark).await?)
     });
     match async { reporting.await? }.await {
         Ok(()) => sleep(DRAIN_DELAY).await,

@@ -135,11 +135,13 @@ impl ClusterAdmin {
     /// Removes the rule by which earlier releases let a token request any node's name.
     async fn revoke_any_name(&self) -> Result<(), JoinError> {
         let path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/engram:node-joining";
-        let mut role = self.api.get(path).await?;
-        let Some(rules) = role["rules"].as_array_mut() else { return Ok(()) };
-        let count = rules.len();
-        rules.retain(|rule| rule["resources"] != json!(["certificatesigningrequests/nodeclient"]));
-        if rules.len() == count { Ok(()) } else { self.api.replace(path, &role).await }
+        let revoke = |role: &mut Value| {
+            let Some(rules) = role["rules"].as_array_mut() else { return false };
+            let count = rules.len();
+            rules.retain(|it| it["resources"] != json!(["certificatesigningrequests/nodeclient"]));
+            rules.len() < count
+        };
+        self.api.update(path, "", revoke).await
     }
 
     /// Publishes the cluster's pod address ranges. Nodes add no routes outside these ranges.

@@ -27,6 +27,7 @@ use crate::network::ip_range::IpRange;
 /// server is not verified yet during discovery.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+const UPDATE_ATTEMPTS_MAX: u32 = 5;
 pub(super) const PUBLIC_CONFIG_MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
 /// The ConfigMap in which the first node publishes the cluster's pod range.
 pub(super) const POD_RANGE: &str = "engram-pod-range";
@@ -260,6 +261,28 @@ impl ClusterApi {
     /// Replaces the object at this path.
     pub async fn replace(&self, path: &str, object: &Value) -> Result<(), JoinError> {
         self.call(Method::PUT, path, object).await.map(drop)
+    }
+
+    /// Changes the object at this path, and starts again if another client has changed it first.
+    /// `change` returns whether the object has to be written. `subresource` is empty or `/status`.
+    pub async fn update(
+        &self,
+        path: &str,
+        subresource: &str,
+        change: impl Fn(&mut Value) -> bool,
+    ) -> Result<(), JoinError> {
+        let mut attempts_left = UPDATE_ATTEMPTS_MAX;
+        loop {
+            let mut object = self.get(path).await?;
+            if !change(&mut object) {
+                return Ok(());
+            }
+            attempts_left -= 1;
+            match self.replace(&format!("{path}{subresource}"), &object).await {
+                Err(JoinError::Rejected(409, _)) if attempts_left > 0 => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Sets an annotation of a node.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use controller_runtime::error::{Error, is_rejected, status_of};
 use http::Method;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::api::{ClusterApi, JoinError};
 use crate::access::certificates::approving::approve;
-use crate::access::certificates::{KUBELET_CLIENT, KUBELET_SERVING};
+use crate::access::certificates::{KUBELET_CLIENT, KUBELET_SERVING, conditions, is_issued};
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
@@ -43,13 +44,12 @@ impl ClusterApi {
             "request": ByteString(request.into_bytes()),
         }});
         let mut object = parse(self.call(Method::POST, REQUESTS, &object).await?)?;
-        if approves {
-            let approval = approve(&self.0, &object, "An administrator runs this node.").await;
-            approval.map_err(|error| JoinError::Input(error.to_string()))?;
-        }
         let (name, mut pause) = (object.name_any(), POLL_INTERVAL_MIN);
         loop {
-            let status = object.status.take().unwrap_or_default();
+            if approves && is_undecided(&object) {
+                self.try_to_approve(&object).await?;
+            }
+            let status = object.status.clone().unwrap_or_default();
             if let Some(certificate) = status.certificate {
                 return Ok(String::from_utf8_lossy(&certificate.0).into_owned());
             }
@@ -66,6 +66,23 @@ impl ClusterApi {
             }
         }
     }
+
+    /// Fails only if a repetition cannot help. A controller may approve the request first, and the
+    /// next read shows whether a failed approval has taken effect.
+    async fn try_to_approve(&self, request: &CertificateSigningRequest) -> Result<(), JoinError> {
+        match approve(&self.0, request, "An administrator runs this node.").await {
+            Err(Error::Api(error))
+                if is_rejected(&error) && !matches!(status_of(&error), Some(409 | 429)) =>
+            {
+                Err(JoinError::Input(error.to_string()))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn is_undecided(request: &CertificateSigningRequest) -> bool {
+    !is_issued(request) && conditions(request).is_empty()
 }
 
 fn parse(object: Value) -> Result<CertificateSigningRequest, JoinError> {

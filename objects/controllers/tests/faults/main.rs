@@ -2,6 +2,7 @@
 //! The module `kube_apiserver` runs all controllers together against a real server.
 
 mod collector;
+mod joining;
 mod kube_apiserver;
 mod migration;
 mod namespaces;

@@ -73,7 +73,9 @@ async fn queue_requests(
     Some((requests, queue))
 }
 
-fn conditions(request: &CertificateSigningRequest) -> &[CertificateSigningRequestCondition] {
+pub(crate) fn conditions(
+    request: &CertificateSigningRequest,
+) -> &[CertificateSigningRequestCondition] {
     let status = request.status.as_ref();
     status.and_then(|status| status.conditions.as_deref()).unwrap_or_default()
 }
@@ -82,7 +84,7 @@ fn has_condition(request: &CertificateSigningRequest, condition: &str) -> bool {
     conditions(request).iter().any(|one| one.type_ == condition)
 }
 
-fn is_issued(request: &CertificateSigningRequest) -> bool {
+pub(crate) fn is_issued(request: &CertificateSigningRequest) -> bool {
     let certificate = request.status.as_ref().and_then(|status| status.certificate.as_ref());
     certificate.is_some_and(|certificate| !certificate.0.is_empty())
 }

@@ -1,0 +1,53 @@
+//! Tests the requests of a starting node that race with the controllers.
+
+use engram_controllers::joining::{ClusterAdmin, ClusterApi, ClusterEndpoint, KubeletCertificate};
+use serde_json::{Value, json};
+
+use crate::server::{ScriptedServer, failure};
+
+const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+
+fn conflict() -> Value {
+    json!({"status": "Failure", "code": 409, "reason": "Conflict"})
+}
+
+/// Requests a certificate, which is issued once the request was read `reads` times.
+async fn request_and_approve(approvals: &[Value], reads: usize) -> (Option<String>, usize) {
+    let server = ScriptedServer::new();
+    let pending = json!({"metadata": {"name": "r", "uid": "r", "resourceVersion": "1"},
+        "spec": {"request": "", "signerName": ""}});
+    let mut states = vec![pending.clone(); reads + 1];
+    states[reads]["status"] = json!({"certificate": "cGVt"});
+    server.on(&format!("POST {REQUESTS}"), &[pending]);
+    server.on(&format!("GET {REQUESTS}/r"), &states);
+    server.on(&format!("PUT {REQUESTS}/r/approval"), approvals);
+    let api = ClusterApi(server.context.client.clone());
+    let issued = api.request_certificate(KubeletCertificate::Client, String::new(), true).await;
+    (issued.ok(), server.sent("PUT").len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_administrator_gets_the_certificate_that_a_controller_has_approved_first() {
+    assert_eq!(request_and_approve(&[conflict()], 1).await, (Some("pem".to_owned()), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_approval_is_repeated_unless_it_is_forbidden() {
+    for error in [conflict(), failure(500), failure(429)] {
+        assert_eq!(request_and_approve(&[error], 3).await, (Some("pem".to_owned()), 2));
+    }
+    assert_eq!(request_and_approve(&[failure(403)], 3).await, (None, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_of_an_earlier_release_is_revoked_despite_a_conflict() {
+    let server = ScriptedServer::new();
+    let path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/engram:node-joining";
+    let rule = json!({"resources": ["certificatesigningrequests/nodeclient"]});
+    server.on(&format!("GET {path}"), &[json!({"rules": [rule]})]);
+    server.on(&format!("PUT {path}"), &[conflict(), json!({})]);
+    let api = ClusterApi(server.context.client.clone());
+    let admin = ClusterAdmin { api, endpoint: ClusterEndpoint::new(String::new(), Vec::new()) };
+    admin.prepare().await.unwrap();
+    assert_eq!(server.sent("PUT"), vec![json!({"rules": []}); 2]);
+}
