@@ -137,13 +137,14 @@ impl SliceWriter {
                 }
             }
         }
+        // A stale slice still routes traffic, so one failed deletion must not stop the others.
+        let mut outcome = Ok(());
         for slice in spare.into_iter().chain(orphans) {
             let action = format!("delete {}", slice.name_any());
-            delete(&self.client, &*slice)
-                .await
-                .map_err(|error| describe_failure(&action, service, error))?;
+            let deleted = delete(&self.client, &*slice).await;
+            outcome = outcome.and(deleted.map_err(|it| describe_failure(&action, service, it)));
         }
-        Ok(())
+        outcome
     }
 }
 
