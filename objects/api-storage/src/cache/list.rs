@@ -152,7 +152,7 @@ pub(super) async fn list(shared: &SharedCache, query: &ListQuery) -> Result<List
     match unreadable::find_page_error(&page.items) {
         None => Ok(page),
         // Compat: only a list with a limit and without a selector names the objects.
-        Some(error) if plan.limit > 0 && plan.selects_all() => Err(error),
+        Some(error) if query.limit > 0 && plan.selects_all() => Err(error),
         Some(_) => Err(CacheError::Incomplete),
     }
 }
