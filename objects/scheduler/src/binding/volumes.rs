@@ -47,6 +47,10 @@ pub(super) async fn wait(
     placement: &Placement,
     versions: &[u64],
 ) -> Result<(), WriteError> {
+    // An abort must not be blamed on volumes if the pod only waits for devices.
+    if placement.volumes.is_empty() {
+        return Ok(());
+    }
     let all_bound = || {
         placement.volumes.iter().zip(versions).try_fold(true, |all, (choice, written)| {
             Ok(is_complete(&writer.objects, choice, &placement.node, *written)? && all)
