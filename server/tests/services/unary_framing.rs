@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use engram_server::client_service;
+use futures::StreamExt as _;
 use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
@@ -12,7 +13,7 @@ use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
 
-use crate::support::{TestMember, one, one_with};
+use crate::support::{PublishGate, TestMember, cluster_with_gates, http, one, one_with};
 
 #[derive(Clone, Debug)]
 enum BodyPart {
@@ -63,22 +64,26 @@ fn list_bodies(message: &[u8]) -> Vec<Vec<BodyPart>> {
     bodies
 }
 
-/// Makes a call. A request that names its encoding always goes to tonic.
-async fn call(node: &TestMember, method: &str, parts: &[BodyPart], by_tonic: bool) -> CallResult {
-    let frames = Vec::from_iter(parts.iter().map(|part| match part {
-        BodyPart::Data(data) => Ok(Frame::data(Bytes::copy_from_slice(data))),
-        BodyPart::Trailers => Ok(Frame::trailers(HeaderMap::new())),
-        BodyPart::Error(code) => Err(Status::new(*code, "the stream was cut")),
-    }));
+/// A request that names its encoding always goes to tonic.
+fn build_request(method: &str, body: Body, by_tonic: bool) -> http::Request<Body> {
     let mut request = http::Request::post(format!("/etcdserverpb.KV/{method}"))
         .version(http::Version::HTTP_2)
         .header("content-type", "application/grpc");
     if by_tonic {
         request = request.header("grpc-encoding", "identity");
     }
+    request.body(body).expect("valid")
+}
+
+async fn call(node: &TestMember, method: &str, parts: &[BodyPart], by_tonic: bool) -> CallResult {
+    let frames = Vec::from_iter(parts.iter().map(|part| match part {
+        BodyPart::Data(data) => Ok(Frame::data(Bytes::copy_from_slice(data))),
+        BodyPart::Trailers => Ok(Frame::trailers(HeaderMap::new())),
+        BodyPart::Error(code) => Err(Status::new(*code, "the stream was cut")),
+    }));
     let body = Body::new(StreamBody::new(futures::stream::iter(frames)));
     let before = node.member.reader().revision().0;
-    let response = client_service(&node.member).oneshot(request.body(body).expect("valid"));
+    let response = client_service(&node.member).oneshot(build_request(method, body, by_tonic));
     let (head, body) = response.await.expect("a response").into_parts();
     let body = body.collect().await.expect("a whole body");
     let mut metadata = head.headers;
@@ -117,4 +122,30 @@ async fn request_in_one_frame_is_rejected_above_the_size_limit() {
     let range = pb::RangeRequest { key: vec![b'k'; 1 << 20].into(), ..Default::default() };
     let parts = [BodyPart::Data(with_prefix(0, &range.encode_to_vec()))];
     assert_eq!(call(&node, "Range", &parts, false).await.metadata["grpc-status"], "8");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_canceled_put_takes_effect_once_after_its_request_has_ended_and_never_before() {
+    let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
+    let data = Bytes::from(with_prefix(0, &put.encode_to_vec()));
+    for (by_tonic, has_ended) in [(false, false), (false, true), (true, false), (true, true)] {
+        let gates = [PublishGate::default()];
+        let node = cluster_with_gates(&gates, "").await.remove(0);
+        let before = node.put("first", "").await;
+        let rest = futures::stream::pending().take(usize::from(!has_ended));
+        let frames = futures::stream::iter([Ok::<_, Status>(Frame::data(data.clone()))]);
+        let request =
+            build_request("Put", Body::new(StreamBody::new(frames.chain(rest))), by_tonic);
+        let gate = gates[0].lock().await;
+        let mut response = Box::pin(client_service(&node.member).oneshot(request));
+        assert!(futures::poll!(&mut response).is_pending());
+        drop((response, gate));
+
+        let writes = node.put("last", "").await - before - 1;
+        assert_eq!(writes, i64::from(has_ended), "by tonic: {by_tonic}");
+        let (_, metrics) = http(&node.address, "GET", "/metrics").await;
+        let canceled = r#"grpc_server_handled_total{grpc_code="Canceled",grpc_method="Put""#;
+        let line = metrics.lines().find(|it| it.starts_with(canceled));
+        assert!(line.is_some_and(|it| it.ends_with(" 1")), "{line:?}");
+    }
 }

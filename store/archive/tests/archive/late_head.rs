@@ -85,7 +85,7 @@ fn a_former_leader_takes_no_snapshot_for_a_timeline_that_its_successor_has_misse
     assert_eq!((world.timelines().len(), &*world.restore(Target::Latest)), (3, "new"));
 }
 
-/// Returns a store with its writer, after a copy whose first timeline has no snapshot has passed it.
+/// Returns a store with its writer. A copy whose first timeline has no snapshot has passed it.
 fn pass_with_copy(world: &World) -> (Arc<OneKeyStore>, ArchiveWriter) {
     let [original, copy] = [(); 2].map(|()| world.create_store());
     stop(world.start(&original, settings()));
