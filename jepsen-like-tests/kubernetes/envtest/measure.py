@@ -4,8 +4,11 @@
 The program can create the file $SAMPLE_REQUEST, which is removed after the next whole sample.
 """
 
+import atexit
+import ctypes
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -15,6 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 INTERVAL_SECONDS = 0.2
+PR_SET_CHILD_SUBREAPER = 36
 
 
 @dataclass(frozen=True)
@@ -37,17 +41,33 @@ def read_usage(process: Path) -> Usage | None:
     return Usage(int(memory[1]), int(written[1]), sum(map(int, ticks))) if memory and written else None
 
 
+def list_children(pid: int) -> list[str]:
+    """Returns the IDs of a process's children."""
+    try:
+        return [it for path in Path(f"/proc/{pid}/task").glob("*/children") for it in path.read_text().split()]
+    except OSError:
+        return []
+
+
 def sample_children(pid: int) -> dict[str, Usage]:
     """Returns a sample of each child of a process."""
-    try:
-        children = [it for path in Path(f"/proc/{pid}/task").glob("*/children") for it in path.read_text().split()]
-    except OSError:
-        return {}
-    return {child: usage for child in children if (usage := read_usage(Path("/proc", child)))}
+    return {child: usage for child in list_children(pid) if (usage := read_usage(Path("/proc", child)))}
+
+
+def kill_children() -> None:
+    """Kills the children of this process, and the orphans that it inherits from them."""
+    while children := list_children(os.getpid()):
+        for child in map(int, children):
+            os.kill(child, signal.SIGKILL)
+            os.waitpid(child, 0)
 
 
 def main() -> int:
     """Returns the exit code of the test program."""
+    # envtest gives each server its own process group, so an interrupted test would leave them running.
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+    atexit.register(kill_children)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     last: dict[str, Usage] = {}
     peak_kib, began = 0, time.monotonic()
     with tempfile.TemporaryDirectory() as folder:

@@ -17,7 +17,7 @@ fi
 
 cd "$here"
 unset USE_EXISTING_CLUSTER ENGRAM_TEST_CONTROLLERS "${!TEST_ASSET_@}"
-export CGO_ENABLED=0 KUBEBUILDER_ASSETS=$assets KUBECONFIG=/dev/null GINKGO_NO_COLOR=true
+export TMPDIR=$assets CGO_ENABLED=0 KUBEBUILDER_ASSETS=$assets KUBECONFIG=/dev/null GINKGO_NO_COLOR=true
 failed=0
 for package; do
   arguments=(-v "$package")
@@ -26,7 +26,8 @@ for package; do
     arguments+=("-ginkgo.skip=$racy")
     echo "NOT RUN: LeaderWorkerSet, $racy: it relies on the delay of kube-apiserver's consistent lists"
   fi
-  if ! go test -trimpath -gcflags=all=-dwarf=false -vet=off -count=1 -timeout=20m -exec "'$here/measure.py'" "${arguments[@]}" &>"$assets/log"; then
+  if ! go test -trimpath -gcflags=all=-dwarf=false -vet=off -count=1 -timeout=20m -exec "'$here/measure.py'" "${arguments[@]}" &>"$assets/log" ||
+    ! grep -q '^--- PASS' "$assets/log"; then
     failed=$((failed + 1))
     grep -A 12 -E '\[FAILED\]|^ *--- FAIL|^panic:|^# ' "$assets/log" || tail "$assets/log"
   fi

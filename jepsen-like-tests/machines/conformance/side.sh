@@ -68,7 +68,8 @@ trap 'mkdir -p "$results/cluster" && find -H ./* -maxdepth 3 -name "*.log" -exec
 
 # The tests of topology need three zones.
 if [ "$node_count" -ge 3 ]; then
-  for node in $(kubectl get nodes -o name); do kubectl label "$node" "topology.kubernetes.io/zone=${node#*/}"; done
+  node_names=$(kubectl get nodes -o name)
+  for node in $node_names; do kubectl label "$node" "topology.kubernetes.io/zone=${node#*/}"; done
 fi
 
 printf '%sRegistry: localhost:5000\n' promoterE2e buildImage gc gcEtcd invalid private dockerLibrary sigStorage >registries.yaml
