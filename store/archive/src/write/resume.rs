@@ -27,8 +27,8 @@ pub(super) struct Resumption<'a> {
 }
 
 impl Resumption<'_> {
-    /// Returns a session whose folder has no file yet, or `None` if a finishing member has nothing
-    /// to continue.
+    /// Returns a session whose folder has no file yet, or `None` if a member that no longer writes
+    /// has nothing to continue.
     pub(super) fn begin_session(&self) -> Result<Option<Session>> {
         let (Shared { buffer, source, .. }, storage) = (self.shared, self.shared.storage()?);
         let (names, cluster_id) = (Folder::list_names(storage)?, source.cluster_id()?);
@@ -70,7 +70,8 @@ impl Resumption<'_> {
             let head = TimelineHead { cluster_id, ..continue_timeline(own, &all) };
             return open(own.last_folder().name.timeline(), head);
         }
-        if self.is_finishing {
+        // Catching up may have shown that another member leads.
+        if self.is_finishing || !self.shared.is_writer() {
             return Ok(None);
         }
         let head = self.begin_timeline(&all, &names, cluster_id)?;
@@ -122,8 +123,7 @@ impl Resumption<'_> {
                 // former leader's late head, or the true past of a disk that was set back, and
                 // nothing in the archive tells which.
                 Some(own) if candidates.len() > 1 => {
-                    let archive = &self.shared.settings.url;
-                    tracing::warn!(%archive, "the earlier timelines stay until you delete them");
+                    self.warn_of_kept_timelines();
                     let records = list_predecessors(own, all, start, Some(ended_ms)).into_iter();
                     let kept = records.map(|it| Predecessor { is_kept: true, ..it });
                     let others = candidates.iter().filter(|it| it.name != own.name);
@@ -131,7 +131,10 @@ impl Resumption<'_> {
                 }
                 Some(own) => list_predecessors(own, all, start, Some(ended_ms)),
                 // Without records, every other timeline counts as running beside this one.
-                None if may_be_passed(all, cluster_id, start) => Vec::new(),
+                None if may_be_passed(all, cluster_id, start) => {
+                    self.warn_of_kept_timelines();
+                    Vec::new()
+                }
                 None => all.iter().map(|it| record_other_store(it, uptime_ms)).collect(),
             },
             uptime_ms,
@@ -139,6 +142,11 @@ impl Resumption<'_> {
             rehearsed_uptime_ms: uptime_ms,
             ..TimelineHead::default()
         })
+    }
+
+    fn warn_of_kept_timelines(&self) {
+        let archive = &self.shared.settings.url;
+        tracing::warn!(%archive, "the earlier timelines stay until you delete them");
     }
 
     /// Returns the timelines that this store can have written last, before a gap up to `oldest`.

@@ -167,3 +167,15 @@ fn a_restore_needs_a_choice_if_the_store_of_a_kept_timeline_begins_one_without_a
     archive_after_gap(&world, &original, "live");
     assert_has(world.restore(Target::Latest), "--timeline");
 }
+
+#[test]
+fn a_former_leader_that_has_seen_its_successors_timeline_begins_none() {
+    let world = World::default();
+    let [former, store] = [(); 2].map(|()| world.create_store());
+    stop(world.start(&former, settings()));
+    archive_after_gap(&world, &store, "new");
+    (0..5).for_each(|_| former.lose_changes());
+    former.is_replaced.store(true, Ordering::Relaxed);
+    world.step(&world.start(&former, settings()), MINUTE);
+    assert_eq!(world.timelines().len(), 2);
+}
