@@ -99,7 +99,7 @@ impl Enrolment {
         if let Self::Administrator(path, pod_ranges) = self {
             let admin = ClusterAdmin::open(path).await?;
             if !has_joined(Path::new(&host.data_dir)) {
-                let node = admin.api.node(&host.name).await?;
+                let node = ClusterApi::retry(|| admin.api.node(&host.name)).await?;
                 check_name(&admin.api, (&host.name, host.address), node, false).await?;
                 versions::check_skew(&admin.api).await?;
             } else if stored_endpoint(host).is_ok_and(|it| !shares_ca(&it, &admin.endpoint)) {
@@ -273,10 +273,10 @@ fn rejoin_advice(host: &NodeHost) -> String {
 /// Checks that a machine with a token may use its name and address.
 async fn check_joining_name(api: &ClusterApi, own: Identity<'_>, has_joined: bool) -> Result<()> {
     // kube-apiserver sees a new token and new permissions only shortly after they are stored, so
-    // authentication errors are retried.
+    // authentication errors are retried like temporary ones.
     let mut node = api.node(own.0).await;
     for _ in 0..10 {
-        let Err(JoinError::Rejected(401 | 403, _)) = node else { break };
+        let Err(JoinError::Rejected(401 | 403 | 429 | 500.., _)) = node else { break };
         tokio::time::sleep(RETRY_INTERVAL).await;
         node = api.node(own.0).await;
     }
@@ -289,7 +289,8 @@ async fn check_joining_name(api: &ClusterApi, own: Identity<'_>, has_joined: boo
         "the API servers use the name {:?}: choose another --node-name",
         own.0
     );
-    for server in api.cluster_info().await?.into_iter().flat_map(|it| it.0.servers) {
+    let info = ClusterApi::retry(|| api.cluster_info()).await?;
+    for server in info.into_iter().flat_map(|it| it.0.servers) {
         if server.address.ip() == own.1 {
             bail!("this machine is the server {:?}: start that server with --node", server.name);
         } else if server.name.eq_ignore_ascii_case(own.0) {

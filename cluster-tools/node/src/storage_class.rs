@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use controllers::joining::ClusterAdmin;
+use controllers::joining::{ClusterAdmin, ClusterApi};
 use controllers::storage::folders::PROVISIONER;
 use serde_json::json;
 
@@ -15,5 +15,6 @@ pub async fn create_storage_class(kubeconfig: &Path) -> Result<()> {
         "provisioner": PROVISIONER, "volumeBindingMode": "WaitForFirstConsumer",
     });
     let admin = ClusterAdmin::open(kubeconfig).await?;
-    Ok(admin.api.create("/apis/storage.k8s.io/v1/storageclasses", &class).await?)
+    let path = "/apis/storage.k8s.io/v1/storageclasses";
+    Ok(ClusterApi::retry(|| admin.api.create(path, &class)).await?)
 }

@@ -97,12 +97,12 @@ impl ClusterAdmin {
 
     /// Creates the RBAC objects for nodes and the `cluster-info` ConfigMap, if they are missing.
     pub async fn prepare(&self) -> Result<(), JoinError> {
-        self.create_objects_except(KUBELET_CLIENT_BINDING).await
+        ClusterApi::retry(|| self.create_objects_except(KUBELET_CLIENT_BINDING)).await
     }
 
     /// Does the same as [`Self::prepare`], for a control plane whose servers approve renewals.
     pub async fn prepare_for_servers(&self) -> Result<(), JoinError> {
-        self.create_objects_except(RENEWAL_BINDING).await
+        ClusterApi::retry(|| self.create_objects_except(RENEWAL_BINDING)).await
     }
 
     /// Restores the servers' binding for kubelets, and deletes the binding for renewals, which
@@ -151,8 +151,9 @@ impl ClusterAdmin {
         // Nodes of earlier releases read only the IPv4 range.
         let data = json!({"range": first.to_string(), "ranges": all.join(",")});
         let object = json!({"metadata": {"name": POD_RANGE}, "data": data});
-        self.api.create(PUBLIC_CONFIG_MAPS, &object).await?;
-        self.api.replace(&format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}"), &object).await
+        let path = format!("{PUBLIC_CONFIG_MAPS}/{POD_RANGE}");
+        ClusterApi::retry(|| self.api.create(PUBLIC_CONFIG_MAPS, &object)).await?;
+        ClusterApi::retry(|| self.api.replace(&path, &object)).await
     }
 
     /// Creates a bootstrap token for a machine that already has the cluster's CA.
@@ -186,7 +187,8 @@ impl ClusterAdmin {
         let token = self.create_token(ttl).await?;
         let deadline = Instant::now() + SIGNING_TIMEOUT.min(ttl);
         while Instant::now() < deadline {
-            if let Ok(ca_data) = verified_ca(&self.api.get(CLUSTER_INFO).await?, &token) {
+            let info = ClusterApi::retry(|| self.api.get(CLUSTER_INFO)).await?;
+            if let Ok(ca_data) = verified_ca(&info, &token) {
                 return Ok(JoinToken { ca_digest: Some(sha256_hex(ca_data.as_bytes())), ..token });
             }
             tokio::time::sleep(POLL_INTERVAL).await;

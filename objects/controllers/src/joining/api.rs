@@ -27,7 +27,8 @@ use crate::network::ip_range::IpRange;
 /// server is not verified yet during discovery.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
-const UPDATE_ATTEMPTS_MAX: u32 = 5;
+const ATTEMPTS_MAX: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub(super) const PUBLIC_CONFIG_MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
 /// The ConfigMap in which the first node publishes the cluster's pod range.
 pub(super) const POD_RANGE: &str = "engram-pod-range";
@@ -137,6 +138,21 @@ impl ClusterApi {
     pub async fn open(path: &Path, server: Option<&str>) -> Result<Self, JoinError> {
         let text = json!(Kubeconfig::read_from(path).map_err(ConnectError::from)?).to_string();
         Ok(Self(connect_following(Some(path), &text, server, |_| None).await?.0))
+    }
+
+    /// Repeats an idempotent step for a few seconds while the server responds that it is busy or
+    /// has failed. A step of a start needs this, because no later pass repeats it.
+    pub async fn retry<T, F>(step: impl Fn() -> F) -> Result<T, JoinError>
+    where
+        F: Future<Output = Result<T, JoinError>>,
+    {
+        for _ in 1..ATTEMPTS_MAX {
+            match step().await {
+                Err(JoinError::Rejected(429 | 500.., _)) => tokio::time::sleep(RETRY_PAUSE).await,
+                outcome => return outcome,
+            }
+        }
+        step().await
     }
 
     /// Fetches the node with this name, if it exists.
@@ -271,7 +287,7 @@ impl ClusterApi {
         subresource: &str,
         change: impl Fn(&mut Value) -> bool,
     ) -> Result<(), JoinError> {
-        let mut attempts_left = UPDATE_ATTEMPTS_MAX;
+        let mut attempts_left = ATTEMPTS_MAX;
         loop {
             let mut object = self.get(path).await?;
             if !change(&mut object) {

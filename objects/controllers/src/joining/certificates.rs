@@ -76,6 +76,10 @@ impl ClusterApi {
             {
                 Err(JoinError::Input(error.to_string()))
             }
+            Err(error) if !error.is_conflict() => {
+                tracing::warn!(%error, "cannot approve the node's certificate yet");
+                Ok(())
+            }
             _ => Ok(()),
         }
     }

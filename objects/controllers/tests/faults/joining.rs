@@ -6,6 +6,12 @@ use serde_json::{Value, json};
 use crate::server::{ScriptedServer, failure};
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+const JOINING_ROLE: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/engram:node-joining";
+
+fn open_admin(server: &ScriptedServer) -> ClusterAdmin {
+    let api = ClusterApi(server.context.client.clone());
+    ClusterAdmin { api, endpoint: ClusterEndpoint::new(String::new(), Vec::new()) }
+}
 
 fn conflict() -> Value {
     json!({"status": "Failure", "code": 409, "reason": "Conflict"})
@@ -40,14 +46,24 @@ async fn an_approval_is_repeated_unless_it_is_forbidden() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_node_prepares_the_cluster_despite_a_few_temporary_errors() {
+    let (busy, failed) = (failure(429), failure(500));
+    for (responses, is_prepared) in
+        [(vec![busy, failed.clone(), json!({})], true), (vec![failed], false)]
+    {
+        let server = ScriptedServer::new();
+        server.on(&format!("GET {JOINING_ROLE}"), &[json!({})]);
+        server.on("POST /api/v1/namespaces/kube-public/configmaps", &responses);
+        assert_eq!(open_admin(&server).prepare().await.is_ok(), is_prepared);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_rule_of_an_earlier_release_is_revoked_despite_a_conflict() {
     let server = ScriptedServer::new();
-    let path = "/apis/rbac.authorization.k8s.io/v1/clusterroles/engram:node-joining";
     let rule = json!({"resources": ["certificatesigningrequests/nodeclient"]});
-    server.on(&format!("GET {path}"), &[json!({"rules": [rule]})]);
-    server.on(&format!("PUT {path}"), &[conflict(), json!({})]);
-    let api = ClusterApi(server.context.client.clone());
-    let admin = ClusterAdmin { api, endpoint: ClusterEndpoint::new(String::new(), Vec::new()) };
-    admin.prepare().await.unwrap();
+    server.on(&format!("GET {JOINING_ROLE}"), &[json!({"rules": [rule]})]);
+    server.on(&format!("PUT {JOINING_ROLE}"), &[conflict(), json!({})]);
+    open_admin(&server).prepare().await.unwrap();
     assert_eq!(server.sent("PUT"), vec![json!({"rules": []}); 2]);
 }
