@@ -162,9 +162,9 @@ impl Mistakes {
 
     fn check_tls(&mut self, tls: &Value) {
         for field in ["caFile", "certFile", "keyFile"] {
-            let path = text(&tls[field]);
+            let (path, data) = (text(&tls[field]), text(&tls[field.replace("File", "Data")]));
             self.require(
-                path.is_empty() || std::path::Path::new(path).exists(),
+                path.is_empty() || !data.is_empty() || std::path::Path::new(path).exists(),
                 field,
                 "the file does not exist",
             );
