@@ -67,7 +67,8 @@ def main() -> int:
     # envtest gives each server its own process group, so an interrupted test would leave them running.
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     atexit.register(kill_children)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGHUP, signal.SIGQUIT, signal.SIGTERM):
+        signal.signal(number, signal.default_int_handler)
     last: dict[str, Usage] = {}
     peak_kib, began = 0, time.monotonic()
     with tempfile.TemporaryDirectory() as folder:
