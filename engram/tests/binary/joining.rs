@@ -169,6 +169,36 @@ async fn cluster_info_follows_the_server_with_the_newest_keys() {
 }
 
 #[tokio::test]
+async fn token_stays_usable_when_the_published_server_changes_while_no_signer_runs() {
+    const PATH: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
+    let server = GuardedServer::start().await;
+    let state = ControlPlaneState { servers: vec![listed("one", 1)], ..Default::default() };
+    let state = watch::Sender::new(state);
+    let _admitting = admit(&server, &state);
+    server.expect(&format!("admin GET {PATH}"), &Value::Null, 200, "https://192.0.2.1").await;
+    let admin = ClusterAdmin::open(&server.rig.kubeconfig()).await.expect("a kubeconfig");
+    let bearer = admin.create_token(TOKEN_LIFE).await.expect("a token").bearer();
+    let (id, secret) = bearer.split_once('.').expect("two parts");
+    let key = format!("jws-kubeconfig-{id}");
+    let sign = |info: &Value| {
+        let kubeconfig = info["data"]["kubeconfig"].as_str().expect("a kubeconfig");
+        json!(credentials::digest::detached_signature(kubeconfig, id, secret))
+    };
+    let add_signature = |info: &mut Value| {
+        info["data"][&key] = sign(info);
+        info["data"]["jws-kubeconfig-former"] = json!("of a deleted token");
+        true
+    };
+    admin.api.update(PATH, "", add_signature).await.expect("signed");
+
+    state.send_modify(|it| it.servers = vec![listed("two", 2)]);
+    server.expect(&format!("admin GET {PATH}"), &Value::Null, 200, "https://192.0.2.2").await;
+    let info = admin.api.get(PATH).await.expect("cluster-info");
+    assert_eq!(info["data"][&key], sign(&info));
+    assert_eq!(info["data"]["jws-kubeconfig-former"], Value::Null);
+}
+
+#[tokio::test]
 async fn upgrade_revokes_the_join_token_permission_to_claim_any_node_name() {
     const ROLES: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
     let server = GuardedServer::start().await;

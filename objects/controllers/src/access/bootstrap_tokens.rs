@@ -21,7 +21,7 @@ use kube::{Client, ResourceExt};
 
 use crate::access::expiry::delete_expired;
 
-const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
+pub(crate) const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
 
 /// Deletes expired tokens until shutdown.
 pub async fn run_cleaner(context: Context) {
@@ -88,7 +88,11 @@ impl ClusterInfoSigner {
 }
 
 /// Returns the token's signature entry for `cluster-info`, if the token is valid and may sign.
-fn signature(token: &Secret, kubeconfig: &str, now: Timestamp) -> Option<(String, String)> {
+pub(crate) fn signature(
+    token: &Secret,
+    kubeconfig: &str,
+    now: Timestamp,
+) -> Option<(String, String)> {
     let (id, secret) = (field(token, "token-id")?, field(token, "token-secret")?);
     let may_sign = id.len() == 6
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric())

@@ -7,18 +7,23 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use controller_runtime::clock::Clock;
 use futures::future::BoxFuture;
-use serde_json::json;
+use k8s_openapi::api::core::v1::Secret;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::admin::{ClusterAdmin, OwnNode};
-use super::api::{ClusterEndpoint, JoinError};
+use super::api::{ClusterApi, ClusterEndpoint, JoinError};
 use super::cluster_info::{
     CLUSTER_INFO, ListedServer, SERVERS_KEY, ServerList, published_endpoint,
 };
+use crate::access::bootstrap_tokens::{SIGNATURE_PREFIX, signature};
 use crate::network::ip_range::IpRange;
 
+const BOOTSTRAP_TOKENS: &str =
+    "/api/v1/namespaces/kube-system/secrets?fieldSelector=type%3Dbootstrap.kubernetes.io%2Ftoken";
 const BINDINGS_INTERVAL: Duration = Duration::from_secs(10);
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -106,7 +111,32 @@ async fn publish(admin: &ClusterAdmin, source: &ControlPlaneSource) -> Result<()
     if info["data"]["kubeconfig"] == kubeconfig && published.as_ref() == Some(&list) {
         return Ok(());
     }
+    if info["data"]["kubeconfig"] != kubeconfig
+        && let Err(error) = sign_again(admin, &mut info, &kubeconfig).await
+    {
+        // Nodes need the new CAs and servers even if the tokens are unreadable.
+        tracing::info!(%error, "cannot read the join tokens, so the controllers must sign again");
+    }
     info["data"]["kubeconfig"] = json!(kubeconfig);
     info["data"][SERVERS_KEY] = json!(json!(list).to_string());
     admin.api.replace(CLUSTER_INFO, &info).await
+}
+
+/// Replaces the signatures in `info` with those of a new kubeconfig. A joining machine would take
+/// an outdated signature for a wrong token, and the signer may be waiting for an election.
+async fn sign_again(
+    admin: &ClusterAdmin,
+    info: &mut Value,
+    kubeconfig: &str,
+) -> Result<(), JoinError> {
+    let list = ClusterApi::retry(|| admin.api.get(BOOTSTRAP_TOKENS)).await?;
+    let Some(data) = info["data"].as_object_mut() else { return Ok(()) };
+    let signatures: Vec<_> = (list["items"].as_array().into_iter().flatten())
+        .filter_map(|token| serde_json::from_str::<Secret>(&token.to_string()).ok())
+        .filter_map(|token| signature(&token, kubeconfig, Clock::SYSTEM.now()))
+        .filter(|(key, _)| data.contains_key(key))
+        .collect();
+    data.retain(|key, _| !key.starts_with(SIGNATURE_PREFIX));
+    data.extend(signatures.into_iter().map(|(key, value)| (key, json!(value))));
+    Ok(())
 }
