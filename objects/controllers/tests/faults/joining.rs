@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use crate::server::{ScriptedServer, failure};
 
 const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+const CONFIG_MAPS: &str = "/api/v1/namespaces/kube-public/configmaps";
 const JOINING_ROLE: &str = "/apis/rbac.authorization.k8s.io/v1/clusterroles/engram:node-joining";
 
 fn open_admin(server: &ScriptedServer) -> ClusterAdmin {
@@ -53,9 +54,18 @@ async fn the_first_node_prepares_the_cluster_despite_a_few_temporary_errors() {
     {
         let server = ScriptedServer::new();
         server.on(&format!("GET {JOINING_ROLE}"), &[json!({})]);
-        server.on("POST /api/v1/namespaces/kube-public/configmaps", &responses);
+        server.on(&format!("POST {CONFIG_MAPS}"), &responses);
         assert_eq!(open_admin(&server).prepare().await.is_ok(), is_prepared);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_pod_ranges_are_published_despite_a_few_temporary_errors() {
+    let server = ScriptedServer::new();
+    server.on(&format!("POST {CONFIG_MAPS}"), &[failure(429), conflict()]);
+    server.on(&format!("PUT {CONFIG_MAPS}/engram-pod-range"), &[failure(500), json!({})]);
+    open_admin(&server).publish_pod_ranges(&["10.0.0.0/16".parse().unwrap()]).await.unwrap();
+    assert_eq!([server.sent("POST").len(), server.sent("PUT").len()], [2, 2]);
 }
 
 #[tokio::test(start_paused = true)]
