@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
 
+use super::https;
 use super::mirror::{items, text};
 use crate::front_end::Certificates;
 
@@ -56,15 +57,7 @@ impl ExtenderServer {
                 );
             }
         });
-        tokio::spawn(async move {
-            while let Ok((tcp, _)) = secure.accept().await {
-                let handshake = acceptor.accept(tcp);
-                tokio::spawn(async move {
-                    let tls = TokioIo::new(handshake.await.ok()?);
-                    Builder::new().serve_connection(tls, service_fn(respond)).await.ok()
-                });
-            }
-        });
+        tokio::spawn(https::serve(secure, acceptor, respond));
         Ok(server)
     }
 

@@ -11,12 +11,11 @@ use bytes::Bytes;
 use http::{HeaderValue, Request, Response, StatusCode, Uri};
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::server::conn::http1::Builder;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
+
+use super::https;
 
 /// Returns the adapter's loopback port. The first call starts the adapter, which then serves all
 /// clusters for as long as the runtime lives.
@@ -29,15 +28,7 @@ async fn start() -> Result<u16> {
     let acceptor = rig::sockets::tls_acceptor(&rig::x509::Pair::self_signed("adapter"));
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
-    tokio::spawn(async move {
-        while let Ok((tcp, _)) = listener.accept().await {
-            let handshake = acceptor.accept(tcp);
-            tokio::spawn(async move {
-                let tls = TokioIo::new(handshake.await.ok()?);
-                Builder::new().serve_connection(tls, service_fn(respond)).await.ok()
-            });
-        }
-    });
+    tokio::spawn(https::serve(listener, acceptor, respond));
     Ok(port)
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod accepted;
 pub mod bench;
 mod extender;
 mod faults;
+mod https;
 mod issued;
 mod mask;
 mod metrics_adapter;

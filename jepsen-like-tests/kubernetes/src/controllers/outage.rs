@@ -12,14 +12,11 @@ use bytes::{Bytes, BytesMut};
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
-use hyper::server::conn::http1::Builder;
-use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use super::stage;
+use super::{https, stage};
 use crate::client::Client;
 use crate::histories::perturb::proxy::{accept_only_json, build_failure};
 use crate::histories::perturb::target::{Target, Verb};
@@ -99,15 +96,8 @@ impl<'a> ProxiedControllers<'a> {
 
 async fn serve(listener: TcpListener, server: Arc<Client>, outage: watch::Receiver<Outage>) {
     let acceptor = rig::sockets::tls_acceptor(&rig::x509::Pair::self_signed("proxy"));
-    while let Ok((socket, _)) = listener.accept().await {
-        let handshake = acceptor.accept(socket);
-        let server = Arc::clone(&server);
-        let outage = outage.clone();
-        let service = service_fn(move |it| forward(it, Arc::clone(&server), outage.clone()));
-        tokio::spawn(async move {
-            Builder::new().serve_connection(TokioIo::new(handshake.await.ok()?), service).await.ok()
-        });
-    }
+    let respond = move |it| forward(it, Arc::clone(&server), outage.clone());
+    https::serve(listener, acceptor, respond).await;
 }
 
 async fn forward(
