@@ -37,11 +37,17 @@ start_members() {
 }
 
 # The load generator's own counts are not wanted.
-load() { LLVM_PROFILE_FILE=$work/client.ignored "$ENGRAM_BIN" bench --seconds 2 "$@" >/dev/null; }
+load() {
+  local report
+  report=$(LLVM_PROFILE_FILE=$work/client.ignored "$ENGRAM_BIN" bench --seconds 2 "$@") && return
+  echo "$report" >&2
+  return 1
+}
 
 train_without_tls() {
   echo "profile: $1 member(s) without TLS" >&2
-  start_members "$1" http --auto-compaction-mode revision --auto-compaction-retention 10000
+  # A fast machine fills the default quota with the large values.
+  start_members "$1" http --auto-compaction-mode revision --auto-compaction-retention 10000 --quota-backend-bytes $((64 << 30))
   local shape call
   for shape in 256:20000 8192:2000 200000:50; do
     local keys=(--value-bytes "${shape%:*}" --keys "${shape#*:}" --prefix "/${shape%:*}/")
