@@ -5,6 +5,8 @@
 //! failed`.
 #![expect(clippy::print_stdout, reason = "a command-line tool prints its results")]
 
+#[cfg(test)]
+mod chart;
 mod examples;
 mod facts;
 mod machine;
