@@ -11,15 +11,17 @@ use proto::spliced::{
     self, EncodedEvents, EncodedEventsBuilder, EncodedKeyValue, KeyValueView, RangePieces,
 };
 
-fn number() -> impl Strategy<Value = i64> {
-    prop_oneof![Just(0), Just(1), Just(-1), Just(i64::MAX), Just(i64::MIN), any::<i64>()]
+/// Generates extreme and random numbers. The generators of this file's leaves are boxed, because
+/// their state is so large that it would overflow the stack in a nested message.
+fn number() -> BoxedStrategy<i64> {
+    prop_oneof![Just(0), Just(1), Just(-1), Just(i64::MAX), Just(i64::MIN), any::<i64>()].boxed()
 }
 
 /// Generates byte strings with lengths near zero and near the points where the length prefix grows
 /// by a byte.
-fn text() -> impl Strategy<Value = Bytes> {
+fn text() -> BoxedStrategy<Bytes> {
     let sizes = prop_oneof![0usize..4, 120usize..136, 16_380usize..16_390];
-    (sizes, any::<u8>()).prop_map(|(size, byte)| Bytes::from(vec![byte; size]))
+    (sizes, any::<u8>()).prop_map(|(size, byte)| Bytes::from(vec![byte; size])).boxed()
 }
 
 prop_compose! {
