@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
 use crate::fairness::Fairness;
+use crate::rest::StartupStep;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// Compat: the field managers of the default objects and of the `Dangling` condition.
@@ -41,7 +42,14 @@ pub(crate) fn with_defaults(seats: usize) -> Fairness {
 
 /// Maintains the default objects and keeps `fairness` configured, forever. Without `fairness` it
 /// only maintains the default objects.
-pub(crate) async fn run_controller(registry: &Registry, fairness: Option<&Fairness>) {
+///
+/// The first pass over the defaults completes `step` even if a write fails. Otherwise a full store
+/// or an unreadable object would keep away the clients that can fix it.
+pub(crate) async fn run_controller(
+    registry: &Registry,
+    fairness: Option<&Fairness>,
+    step: &StartupStep,
+) {
     let objects = |plural, manager| {
         Some(SystemObjects::for_resource(registry, GROUP, plural)?.with_manager(manager))
     };
@@ -50,7 +58,7 @@ pub(crate) async fn run_controller(registry: &Registry, fairness: Option<&Fairne
         objects("prioritylevelconfigurations", PRODUCER),
         objects("flowschemas", CONSUMER),
     ) else {
-        return;
+        return step.done();
     };
     let (schemas, levels, changed) = (Mirror::default(), Mirror::default(), Notify::new());
     let restore = async {
@@ -59,6 +67,7 @@ pub(crate) async fn run_controller(registry: &Registry, fairness: Option<&Fairne
             if let (Some(schemas), Some(levels)) = (schemas.current(), levels.current()) {
                 level_objects.write_all(restore_writes(&levels, &LEVELS)).await;
                 schema_objects.write_all(restore_writes(&schemas, &SCHEMAS)).await;
+                step.done();
                 pause = RESTORE_INTERVAL;
             }
             tokio::time::sleep(pause).await;

@@ -8,7 +8,6 @@
 //! are never used.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use api_base::status::Status;
@@ -20,6 +19,8 @@ use resources::core::service::addresses::{
 use resources::core::service::node_ports::{replace_ports_at, taken_ports};
 use schema::Value;
 
+use crate::rest::StartupStep;
+
 const PERIOD: Duration = Duration::from_secs(30);
 /// The number of consecutive passes in which an allocation must be unused before it is freed. The
 /// first and last pass are at least as far apart as the timeout of a write.
@@ -28,16 +29,25 @@ const SERVICES: (&str, &str, &str) = ("", "v1", "services");
 const ADDRESSES: (&str, &str, &str) = ("networking.k8s.io", "v1", "ipaddresses");
 
 /// Periodically frees leaked cluster IPs and node ports, until the future is dropped.
-pub(crate) async fn free_leaked_addresses(registry: Arc<Registry>, request_timeout: Duration) {
+///
+/// The first pass completes `step`, so that a new Service does not get an address whose allocation
+/// was missing. It does so even if it fails, because a full store or an unreadable object would
+/// otherwise keep away the clients that can fix it.
+pub(crate) async fn free_leaked_addresses(
+    registry: &Registry,
+    request_timeout: Duration,
+    step: &StartupStep,
+) {
     let (mut addresses, mut ports) = (UnusedAddresses::default(), UnusedPorts::default());
     registry.ready().await;
     loop {
-        if let Err(error) = addresses.pass(&registry).await {
+        if let Err(error) = addresses.pass(registry).await {
             tracing::warn!(error = error.message, "failed to look for leaked cluster addresses");
         }
-        if let Err(error) = ports.pass(&registry).await {
+        if let Err(error) = ports.pass(registry).await {
             tracing::warn!(error = error.message, "failed to look for leaked node ports");
         }
+        step.done();
         tokio::time::sleep(PERIOD.max(request_timeout / (PASSES_UNUSED - 1))).await;
     }
 }

@@ -72,28 +72,30 @@ pub(super) async fn run_controllers(
             bootstrap::roles::reconcile(of_roles, kubelet_user, step).await;
         }
     };
-    // Order: no request needs these objects, so startup does not wait for them to be written.
+    let fairness = async {
+        steps.built_in_caches.wait_done().await;
+        flow_control::run_controller(&registry, state.seats.fairness(), &steps.flow_control).await;
+    };
+    // Order: no request needs the Lease, so startup does not wait for it to be written.
     let after_start = async {
         steps.wait_for_requirements().await;
         steps.maintenance.done();
-        let lease = async {
-            if let Some(process) = ProcessInfo::current() {
-                let has_heartbeats = heartbeat.is_some();
-                identity_lease::run_controller(&registry, &process.host_name, has_heartbeats).await;
-            }
-        };
-        let fairness = flow_control::run_controller(&registry, state.seats.fairness());
-        tokio::join!(fairness, lease);
+        if let Some(process) = ProcessInfo::current() {
+            let has_heartbeats = heartbeat.is_some();
+            identity_lease::run_controller(&registry, &process.host_name, has_heartbeats).await;
+        }
     };
     // Order: this does not wait for startup, which a leaked address of the `kubernetes` Service
     // would block.
-    let leaks = service_leaks::free_leaked_addresses(Arc::clone(&registry), state.request_timeout);
+    let leaks =
+        service_leaks::free_leaked_addresses(&registry, state.request_timeout, &steps.allocations);
     tokio::join!(
         definitions,
         leaks,
         roles,
         extensions,
         registration,
+        fairness,
         after_start,
         state.certificates.warn_regularly()
     );

@@ -50,9 +50,7 @@ const REGISTRATION: &[&str] = &[
 ];
 /// The checks that pass once the controllers that no request depends on have started.
 const MAINTENANCE: &[&str] = &[
-    "poststarthook/start-service-ip-repair-controllers",
     "poststarthook/priority-and-fairness-config-consumer",
-    "poststarthook/priority-and-fairness-config-producer",
     "poststarthook/priority-and-fairness-filter",
     "poststarthook/start-kube-apiserver-identity-lease-controller",
     "poststarthook/start-kube-apiserver-identity-lease-garbage-collector",
@@ -69,6 +67,10 @@ pub(super) struct StartupSteps {
     pub(super) objects: Arc<StartupStep>,
     pub(super) registration: Arc<StartupStep>,
     pub(super) maintenance: Arc<StartupStep>,
+    /// The first pass over the default flow schemas and priority levels.
+    pub(super) flow_control: Arc<StartupStep>,
+    /// The first pass over the cluster IPs and node ports of the Services.
+    pub(super) allocations: Arc<StartupStep>,
     /// The step that creates the default roles. `None` without RBAC, in which case kube-apiserver
     /// creates none either.
     pub(super) roles: Option<Arc<StartupStep>>,
@@ -87,11 +89,13 @@ impl StartupSteps {
             objects: hook(OBJECTS),
             registration: hook(REGISTRATION),
             maintenance: hook(MAINTENANCE),
+            flow_control: hook(&["poststarthook/priority-and-fairness-config-producer"]),
+            allocations: hook(&["poststarthook/start-service-ip-repair-controllers"]),
             roles: by_roles.then(|| hook(&["poststarthook/rbac/bootstrap-roles"])),
         }
     }
 
-    /// Waits for all steps except `maintenance`, which follows them.
+    /// Waits for the steps that `maintenance` follows.
     pub(super) async fn wait_for_requirements(&self) {
         let steps = [&self.store, &self.caches, &self.objects, &self.registration];
         for step in steps.into_iter().chain(&self.roles) {
@@ -100,7 +104,9 @@ impl StartupSteps {
     }
 
     pub(super) async fn wait_done(&self) {
-        self.maintenance.wait_done().await;
+        for step in [&self.maintenance, &self.flow_control, &self.allocations] {
+            step.wait_done().await;
+        }
     }
 
     pub(super) fn health(&self, kms_check: Option<EncryptedStorage>) -> Health {
@@ -122,7 +128,8 @@ impl StartupSteps {
         for (step, names) in hooks {
             checks.extend(names.iter().map(|name| step.alias(name)));
         }
-        checks.extend(self.roles.clone().map(|step| step as Arc<dyn HealthCheck>));
+        let single = [&self.flow_control, &self.allocations].into_iter().chain(&self.roles);
+        checks.extend(single.map(|step| Arc::clone(step) as Arc<dyn HealthCheck>));
         checks.extend(kms_check.map(|it| Arc::new(it) as Arc<dyn HealthCheck>));
         Health::new(checks)
     }

@@ -9,6 +9,7 @@ mod known_apis;
 mod lifetime;
 mod lists;
 mod queries;
+mod readiness;
 mod reloads;
 
 use std::net::SocketAddr;
