@@ -18,8 +18,8 @@ pub const MASKS: &[(&str, &str)] = &[
     ),
     ("header.raft_term", "It counts each cluster's own elections. Only its presence is compared."),
     (
-        "non-breaking spaces in messages",
-        "Go's protobuf library varies the kind of space between builds.",
+        "non-breaking spaces in messages, and a second space in the alarms of Status",
+        "Go's protobuf library varies these spaces between builds.",
     ),
     (
         "the headers of watch responses, and how events are grouped into responses",

@@ -53,6 +53,11 @@ pub(crate) fn mask(rpc: &str, value: &mut Value) {
         // Compat: depending on the build, protojson writes a normal or a non-breaking space after
         // its error prefix.
         Value::String(text) if text.contains('\u{a0}') => *text = text.replace('\u{a0}', " "),
+        // Compat: depending on the build, prototext separates the fields of an alarm with one space
+        // or two.
+        Value::String(text) if text.starts_with("memberID:") => {
+            *text = text.replace("  alarm:", " alarm:");
+        }
         _ => {}
     }
 }
