@@ -54,6 +54,8 @@ pub(super) async fn fill(
         }
     }
     retry(cluster, &["-n", team, "wait", "job/done", "--for=condition=Complete"], "").await?;
+    // The autoscaler of the oldest release first looks at a new object after a whole period.
+    retry(cluster, &["-n", team, "wait", "hpa/idle", "--for=condition=AbleToScale"], "").await?;
     let status = r#"--patch={"status": {"replicas": 2, "selector": "app=pool"}}"#;
     let pool = format!("pools.{team}.test/main");
     let patch = ["-n", team, "patch", &pool, "--subresource=status", "--type=merge", status];

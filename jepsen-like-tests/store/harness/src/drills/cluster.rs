@@ -28,8 +28,9 @@ const LARGE_VALUE_BYTES: usize = 1 << 20;
 /// The number of writes in [`DrillCluster::write_until_log_purged`]. Their total size exceeds a
 /// member's flush threshold.
 const LARGE_WRITES: usize = 72;
-/// How long flushing the state and then purging the log may take.
-const PURGE_DEADLINE: Duration = Duration::from_secs(30);
+/// How long flushing the state and then purging the log may take. Once the large values have made
+/// the state large, a leader keeps its log for a minute after it has sent a snapshot.
+const PURGE_DEADLINE: Duration = Duration::from_secs(60 + 30);
 /// The message that a member logs when its leader sends it a snapshot.
 const SNAPSHOT_MESSAGE: &str = "receiving a snapshot";
 /// The message that a member logs when it exits because it was removed.
