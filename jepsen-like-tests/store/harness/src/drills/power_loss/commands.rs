@@ -1,7 +1,7 @@
 //! Tests power cuts around the Engram commands that write files.
 //!
 //! Invariants checked: the files of a successful command survive a power cut, and a member that
-//! dies while generating its certificate can start again.
+//! could write only a part of its certificate can start again.
 //!
 //! Must not know: the contents of the files.
 
@@ -15,7 +15,7 @@ use crate::process::{self, Programs, ServerKind};
 
 /// RocksDB's diagnostic log, which it never syncs.
 const UNSYNCED_FILE: &str = "LOG";
-/// A file size limit that lets a member write its key but kills it while it writes its certificate.
+/// A file size limit that lets a member write its key but only a part of its certificate.
 const FILE_SIZE_LIMIT: &str = "--fsize=400";
 
 /// Runs the cases in `folder`, and returns the name and the result of each.
@@ -41,8 +41,8 @@ pub(super) async fn run(programs: &Programs, folder: &Path) -> Result<Vec<(Strin
         let result = run_command(&mut command).and_then(|()| check_files_survive(&mut disk));
         results.push((format!("power cut right after `engram {name}`"), result));
     }
-    let result = crash_in_certificate(programs, &folder.join("auto-tls")).await;
-    results.push(("crash while a certificate is generated".to_owned(), result));
+    let result = cut_certificate(programs, &folder.join("auto-tls")).await;
+    results.push(("failed write of a generated certificate".to_owned(), result));
     Ok(results)
 }
 
@@ -63,7 +63,7 @@ fn check_files_survive(disk: &mut Disk) -> Result<()> {
     Ok(())
 }
 
-async fn crash_in_certificate(programs: &Programs, folder: &Path) -> Result<()> {
+async fn cut_certificate(programs: &Programs, folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let tls_url = format!("https://127.0.0.1:{}", process::free_ports(1)?[0]);
     let mut member =
@@ -71,10 +71,11 @@ async fn crash_in_certificate(programs: &Programs, folder: &Path) -> Result<()> 
     member.add_argument(format!("--listen-client-urls={},{tls_url}", member.client_url()));
     let mut limited = std::process::Command::new("prlimit");
     limited.args([FILE_SIZE_LIMIT, "--core=0"]).arg(&programs.engram).args(member.arguments());
-    run_command(&mut limited).err().context("the member ignored the file size limit")?;
-    let is_certificate = |path: &Path| path.file_stem().is_some_and(|stem| stem == "cert");
+    let error = run_command(&mut limited).err().context("the member ignored the size limit")?;
     let files = list_files(&member.data_path()?);
-    ensure!(files.iter().any(|(path, _)| is_certificate(path)), "it died elsewhere: {files:?}");
+    let has_key = files.iter().any(|(path, _)| path.ends_with("key.pem"));
+    let is_of_tls = format!("{error:#}").contains("cannot set up TLS");
+    ensure!(has_key && is_of_tls, "it failed elsewhere, with {files:?}: {error:#}");
     member.start()?;
     member.ready().await
 }
