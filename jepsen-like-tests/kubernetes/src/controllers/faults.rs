@@ -18,12 +18,17 @@ use crate::sides::{Api, Side};
 
 /// The time that scenarios have to register for the next fault.
 const FAULT_INTERVAL: Duration = Duration::from_secs(2);
+/// The duration after which a step holds back further faults. Some work, such as freeing a quota's
+/// charge, needs a controller that runs for over half a minute.
+const SLOW_STEP: Duration = Duration::from_secs(45);
 const ELECTION: [&str; 2] = ["--leader-elect=true", "--leader-elect-lease-duration=5s"];
 
 /// Synchronizes scenarios with the faults injected into their cluster.
 #[derive(Debug, Default)]
 pub(super) struct FaultClock {
     is_wanted: Cell<bool>,
+    /// The number of steps that have been running for longer than [`SLOW_STEP`].
+    slow_steps: Cell<u64>,
     /// The number of faults that have started.
     pub(super) count: Cell<u64>,
 }
@@ -36,6 +41,18 @@ impl FaultClock {
         while self.count.get() == seen {
             pause::pause(Duration::from_millis(5)).await;
         }
+    }
+
+    /// Runs a step. If it is slow, no fault starts until it has ended.
+    pub(super) async fn run_step<T>(&self, step: impl Future<Output = T>) -> T {
+        let mut step = std::pin::pin!(step);
+        if let Ok(outcome) = tokio::time::timeout(SLOW_STEP, &mut step).await {
+            return outcome;
+        }
+        self.slow_steps.update(|count| count + 1);
+        let outcome = step.await;
+        self.slow_steps.update(|count| count - 1);
+        outcome
     }
 }
 
@@ -65,7 +82,8 @@ pub(super) async fn inject_faults(
         }
         let leader = running.iter().position(|it| has_logged(it, "leading"));
         pause::pause(FAULT_INTERVAL).await;
-        let Some(leader) = leader.filter(|_| clock.is_wanted.get()) else { continue };
+        let is_due = clock.is_wanted.get() && clock.slow_steps.get() == 0;
+        let Some(leader) = leader.filter(|_| is_due) else { continue };
         let Ok(member) = store.leader(programs).await else { continue };
         clock.is_wanted.set(false);
         let round = clock.count.replace(clock.count.get() + 1) % 3;

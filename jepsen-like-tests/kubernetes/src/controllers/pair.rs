@@ -187,7 +187,7 @@ impl ClusterPair<'_> {
                 self.faults.next().await;
             }
             let taken = match step {
-                ScriptStep::Compare => self.compare(players).await,
+                ScriptStep::Compare => self.faults.run_step(self.compare(players)).await,
                 ScriptStep::Outage(outage) => self.set_outage(outage),
                 ScriptStep::Event { .. } if self.flags.faults => {
                     // Engram's controller may have been killed before it sent the event. Wait
@@ -195,7 +195,10 @@ impl ClusterPair<'_> {
                     let engram = tokio::time::timeout(EVENT_TIMEOUT, players[1].run_step(step));
                     tokio::join!(players[0].run_step(step), engram).0
                 }
-                _ => on_both_sides(players, async |it| it.run_step(step).await).await,
+                _ => {
+                    let step = on_both_sides(players, async |it| it.run_step(step).await);
+                    self.faults.run_step(step).await
+                }
             };
             if self.flags.show && (taken.is_err() || matches!(step, ScriptStep::Compare)) {
                 println!("-- {}, step {}\n{}", script.name, at + 1, self.state(&players[0])?);
