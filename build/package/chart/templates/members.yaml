@@ -110,9 +110,9 @@ spec:
           resources: {{ .Values.resources | default dict | toJson }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/engram}
-            {{- range list "server" "peer" "root" }}
-            - {name: {{ . }}, mountPath: /etc/engram/{{ . }}, readOnly: true}
-            {{- end }}
+            - {name: server, mountPath: /etc/engram/server, readOnly: true}
+            - {name: peer, mountPath: /etc/engram/peer, readOnly: true}
+            - {name: root, mountPath: /etc/engram/root-user, readOnly: true}
       volumes:
         {{- range list "server" "peer" "root" }}
         - name: {{ . }}

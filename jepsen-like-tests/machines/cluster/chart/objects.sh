@@ -9,6 +9,13 @@ rejects() { prints "$1" helm template engram "$chart" --set "$2" && fails helm t
 certificates() { kubectl get secret engram-{ca,server,peer,root} -o 'jsonpath={..data}'; }
 count_nodes() { kubectl get pods -l app.kubernetes.io/component=member -o 'jsonpath={..nodeName}' | xargs -n1 | sort -u | wc -l; }
 
+# mounts_its_folders OBJECT: whether each folder in /etc/engram that a workload names is a mount.
+mounts_its_folders() {
+  local named
+  named=$(kubectl get "$1" -o 'jsonpath={.spec.template.spec}' | grep -o '/etc/engram/[a-z-]*' | sort -u) &&
+    [ "$named" = "$(kubectl get "$1" -o 'jsonpath={..mountPath}' | xargs -n1 | grep ^/etc/engram/ | sort -u)" ]
+}
+
 engram dev --data-dir one >one.log 2>&1 &
 holds_now "helm lint accepts the chart" helm lint --strict "$chart" --set podMonitor.enabled=true
 holds_now "an even number of members is rejected" rejects /members members=4
@@ -31,6 +38,8 @@ done
 holds_now "the chart installs" helm install engram "$chart"
 holds "each member has a node of its own, at the level restricted" prints '^3$' count_nodes
 holds "the Job has a pod too" prints engram-apply kubectl get pods
+holds_now "the members mount the files that they name" mounts_its_folders statefulset/engram
+holds_now "and so does the Job" mounts_its_folders "$(kubectl get jobs -o name)"
 before=$(certificates)
 holds_now "an upgrade adds a user" helm upgrade engram "$chart" --set users.shop./shop/=read
 holds_now "the user has a certificate" kubectl get secret engram-user-shop
