@@ -28,6 +28,7 @@ const EXPECTED_SERVER_ERRORS: &[(&str, &str)] = &[
         "kube-apiserver's storage layer returns a plain error, which becomes a 500",
     ),
     ("Error: target.name: Required value", "the errors of a Binding's validation become a 500"),
+    ("target.name: Invalid value", "the errors of a Binding's validation become a 500"),
     ("Error: target.kind: Unsupported value", "the errors of a Binding's validation become a 500"),
 ];
 
