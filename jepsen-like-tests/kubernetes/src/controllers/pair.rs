@@ -250,6 +250,8 @@ impl ClusterPair<'_> {
         if self.flags.faults {
             // A killed process loses the events that it has not sent yet.
             ignored.push(("event", ""));
+            // Like kube-scheduler, Engram makes one attempt to nominate a pod that awaits a volume.
+            ignored.push(("Pod", "status.nominatedNodeName"));
         }
         let mut objects = player.objects();
         if self.flags.against == "upstream" || std::ptr::eq(player.mirror, &self.mirrors[0]) {
