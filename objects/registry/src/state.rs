@@ -140,14 +140,10 @@ impl Registry {
         .await
     }
 
-    /// Lists all objects of a resource, including every write that the storage has acknowledged.
+    /// Lists the objects of a resource that match a query. The default query includes every write
+    /// that the storage has acknowledged.
     ///
-    /// *Errors*: the list fails, or one of the objects is unreadable.
-    pub async fn list_latest(&self, resource: (&str, &str, &str)) -> Result<Vec<Value>, Status> {
-        self.list_values(resource, ListQuery::default()).await
-    }
-
-    /// Lists the objects of a resource that match a query.
+    /// *Errors*: the list fails, or it has an unreadable object that the query does not skip.
     pub async fn list_values(
         &self,
         (group, version, plural): (&str, &str, &str),

@@ -18,8 +18,8 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
+use super::first_pass::FirstPass;
 use crate::fairness::Fairness;
-use crate::rest::StartupStep;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 /// Compat: the field managers of the default objects and of the `Dangling` condition.
@@ -42,13 +42,10 @@ pub(crate) fn with_defaults(seats: usize) -> Fairness {
 
 /// Maintains the default objects and keeps `fairness` configured, forever. Without `fairness` it
 /// only maintains the default objects.
-///
-/// The first pass over the defaults completes `step` even if a write fails. Otherwise a full store
-/// or an unreadable object would keep away the clients that can fix it.
 pub(crate) async fn run_controller(
     registry: &Registry,
     fairness: Option<&Fairness>,
-    step: &StartupStep,
+    mut first_pass: FirstPass<'_>,
 ) {
     let objects = |plural, manager| {
         Some(SystemObjects::for_resource(registry, GROUP, plural)?.with_manager(manager))
@@ -58,17 +55,18 @@ pub(crate) async fn run_controller(
         objects("prioritylevelconfigurations", PRODUCER),
         objects("flowschemas", CONSUMER),
     ) else {
-        return step.done();
+        first_pass.record(true);
+        return;
     };
     let (schemas, levels, changed) = (Mirror::default(), Mirror::default(), Notify::new());
     let restore = async {
         loop {
             let mut pause = PAUSE;
             if let (Some(schemas), Some(levels)) = (schemas.current(), levels.current()) {
-                level_objects.write_all(restore_writes(&levels, &LEVELS)).await;
-                schema_objects.write_all(restore_writes(&schemas, &SCHEMAS)).await;
-                step.done();
-                pause = RESTORE_INTERVAL;
+                let has_levels = level_objects.write_all(restore_writes(&levels, &LEVELS)).await;
+                let has_schemas =
+                    schema_objects.write_all(restore_writes(&schemas, &SCHEMAS)).await;
+                pause = first_pass.record(has_levels && has_schemas).unwrap_or(RESTORE_INTERVAL);
             }
             tokio::time::sleep(pause).await;
         }

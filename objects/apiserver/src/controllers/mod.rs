@@ -5,6 +5,7 @@
 
 pub(crate) mod api_services;
 pub(crate) mod custom_resources;
+pub(crate) mod first_pass;
 pub(crate) mod flow_control;
 pub(crate) mod identity_lease;
 pub(crate) mod service_leaks;

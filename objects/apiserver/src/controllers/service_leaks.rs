@@ -11,7 +11,9 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use api_base::status::Status;
+use api_storage::cache::ListQuery;
 use api_storage::storage::Revision;
+use futures::future::join_all;
 use registry::{Registry, object};
 use resources::core::service::addresses::{
     ServiceAddresses, claim, free, has_service_parent, is_allocation_of, is_managed, reclaim,
@@ -19,37 +21,62 @@ use resources::core::service::addresses::{
 use resources::core::service::node_ports::{replace_ports_at, taken_ports};
 use schema::Value;
 
-use crate::rest::StartupStep;
+use super::first_pass::FirstPass;
 
 const PERIOD: Duration = Duration::from_secs(30);
 /// The number of consecutive passes in which an allocation must be unused before it is freed. The
 /// first and last pass are at least as far apart as the timeout of a write.
 const PASSES_UNUSED: u32 = 3;
+/// The number of Services whose addresses are restored at the same time.
+const RESTORES_MAX: usize = 64;
+/// The `resourceVersion` that accepts the state of the cache.
+const CACHED: Option<&str> = Some("0");
 const SERVICES: (&str, &str, &str) = ("", "v1", "services");
 const ADDRESSES: (&str, &str, &str) = ("networking.k8s.io", "v1", "ipaddresses");
 
 /// Periodically frees leaked cluster IPs and node ports, until the future is dropped.
 ///
-/// The first pass completes `step`, so that a new Service does not get an address whose allocation
-/// was missing. It does so even if it fails, because a full store or an unreadable object would
-/// otherwise keep away the clients that can fix it.
+/// Readiness waits for the first pass, so that a new Service does not get an address whose
+/// allocation was missing.
 pub(crate) async fn free_leaked_addresses(
     registry: &Registry,
     request_timeout: Duration,
-    step: &StartupStep,
+    mut first_pass: FirstPass<'_>,
 ) {
     let (mut addresses, mut ports) = (UnusedAddresses::default(), UnusedPorts::default());
     registry.ready().await;
     loop {
-        if let Err(error) = addresses.pass(registry).await {
+        let of_addresses = addresses.pass(registry).await.inspect_err(|error| {
             tracing::warn!(error = error.message, "failed to look for leaked cluster addresses");
-        }
-        if let Err(error) = ports.pass(registry).await {
+        });
+        let of_ports = ports.pass(registry).await.inspect_err(|error| {
             tracing::warn!(error = error.message, "failed to look for leaked node ports");
+        });
+        let mut pause = PERIOD.max(request_timeout / (PASSES_UNUSED - 1));
+        if let Some(short) = first_pass.record(of_addresses.is_ok() && of_ports.is_ok()) {
+            // Passes that are this close together must not count towards freeing anything.
+            (addresses, ports) = Default::default();
+            pause = short;
         }
-        step.done();
-        tokio::time::sleep(PERIOD.max(request_timeout / (PASSES_UNUSED - 1))).await;
+        tokio::time::sleep(pause).await;
     }
+}
+
+/// Lists the readable objects of a resource, and returns whether those are all of its objects.
+async fn list_readable(
+    registry: &Registry,
+    resource: (&str, &str, &str),
+    resource_version: Option<&str>,
+) -> Result<(Vec<Value>, bool), Status> {
+    let resource_version = resource_version.map(str::to_owned);
+    let query = ListQuery { resource_version, ..ListQuery::default() };
+    if let Ok(all) = registry.list_values(resource, query.clone()).await {
+        return Ok((all, true));
+    }
+    let query = ListQuery { skips_unreadable: true, ..query };
+    let readable = registry.list_values(resource, query).await?;
+    tracing::warn!(resource = resource.2, "the repair of allocations could not read all objects");
+    Ok((readable, false))
 }
 
 /// The number of consecutive passes in which each `IPAddress` had no Service, keyed by its UID.
@@ -58,7 +85,7 @@ pub(crate) struct UnusedAddresses(HashMap<String, u32>);
 
 impl UnusedAddresses {
     /// Compares the `IPAddress` objects with the Services, and frees the addresses that stayed
-    /// unused.
+    /// unused. Frees none while a Service is unreadable, because it may have any of them.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let before = std::mem::take(&mut self.0);
         // The count starts over after an outage, which may have delayed the write of a Service.
@@ -67,19 +94,22 @@ impl UnusedAddresses {
             .current_revision()
             .await
             .map_err(Status::unavailable)?;
-        let services = registry.list_cached(SERVICES, None).await?;
+        let (services, is_complete) = list_readable(registry, SERVICES, CACHED).await?;
         let used: HashSet<String> =
             services.iter().flat_map(|it| ServiceAddresses::of(it).addresses).collect();
-        let addresses = registry.list_cached(ADDRESSES, None).await?;
+        let (addresses, _) = list_readable(registry, ADDRESSES, CACHED).await?;
         let allocated: HashMap<_, _> =
             addresses.iter().map(|it| (object::text(it, "name"), it)).collect();
-        for service in &services {
+        let is_damaged = |service: &&Value| {
             let is_intact = |address: &String| {
                 allocated.get(address.as_str()).is_some_and(|it| is_allocation_of(it, service))
             };
-            if !ServiceAddresses::of(service).addresses.iter().all(is_intact) {
-                restore_addresses(registry, service).await?;
-            }
+            !ServiceAddresses::of(service).addresses.iter().all(is_intact)
+        };
+        let damaged: Vec<_> = services.iter().filter(is_damaged).collect();
+        restore_all(registry, &damaged).await?;
+        if !is_complete {
+            return Ok(());
         }
         for address in addresses {
             if !is_managed(&address) || used.contains(object::text(&address, "name")) {
@@ -96,6 +126,16 @@ impl UnusedAddresses {
         }
         Ok(())
     }
+}
+
+/// Restores the addresses of each Service, even if that fails for others. Returns the first error.
+async fn restore_all(registry: &Registry, services: &[&Value]) -> Result<(), Status> {
+    let mut outcome = Ok(());
+    for batch in services.chunks(RESTORES_MAX) {
+        let outcomes = join_all(batch.iter().map(|it| restore_addresses(registry, it))).await;
+        outcome = outcomes.into_iter().fold(outcome, Result::and);
+    }
+    outcome
 }
 
 /// Creates or corrects the `IPAddress` objects of a Service. Reads the Service from the store
@@ -124,7 +164,7 @@ pub(crate) struct UnusedPorts(HashMap<(Revision, u16), u32>);
 
 impl UnusedPorts {
     /// Frees the node ports that no Service has used for a minute, if the allocation has been
-    /// unchanged for that long. Restores missing ports at once.
+    /// unchanged for that long and all Services are readable. Restores missing ports at once.
     pub(crate) async fn pass(&mut self, registry: &Registry) -> Result<(), Status> {
         let Some(resource) = registry.resource(SERVICES.0, SERVICES.1, SERVICES.2) else {
             return Ok(());
@@ -134,10 +174,14 @@ impl UnusedPorts {
         let ports_of = |services: Vec<Value>| -> BTreeSet<u16> {
             services.iter().flat_map(|it| ServiceAddresses::of(it).ports).collect()
         };
-        if ports_of(registry.list_cached(SERVICES, None).await?) == taken {
+        if ports_of(list_readable(registry, SERVICES, CACHED).await?.0) == taken {
             return Ok(());
         }
-        let mut wanted = ports_of(registry.list_latest(SERVICES).await?);
+        let (services, is_complete) = list_readable(registry, SERVICES, None).await?;
+        let mut wanted = ports_of(services);
+        if !is_complete {
+            wanted.extend(&taken);
+        }
         for port in &taken - &wanted {
             let passes = before.get(&(revision, port)).map_or(1, |passes| passes + 1);
             if passes < PASSES_UNUSED {

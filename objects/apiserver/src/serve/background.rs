@@ -9,6 +9,7 @@ use registry::Registry;
 
 use super::bootstrap;
 use super::readiness::StartupSteps;
+use crate::controllers::first_pass::FirstPass;
 use crate::controllers::{
     api_services, custom_resources, flow_control, identity_lease, service_leaks,
 };
@@ -74,7 +75,8 @@ pub(super) async fn run_controllers(
     };
     let fairness = async {
         steps.built_in_caches.wait_done().await;
-        flow_control::run_controller(&registry, state.seats.fairness(), &steps.flow_control).await;
+        let first_pass = FirstPass::new(|| steps.flow_control.done());
+        flow_control::run_controller(&registry, state.seats.fairness(), first_pass).await;
     };
     // Order: no request needs the Lease, so startup does not wait for it to be written.
     let after_start = async {
@@ -87,8 +89,8 @@ pub(super) async fn run_controllers(
     };
     // Order: this does not wait for startup, which a leaked address of the `kubernetes` Service
     // would block.
-    let leaks =
-        service_leaks::free_leaked_addresses(&registry, state.request_timeout, &steps.allocations);
+    let first_pass = FirstPass::new(|| steps.allocations.done());
+    let leaks = service_leaks::free_leaked_addresses(&registry, state.request_timeout, first_pass);
     tokio::join!(
         definitions,
         leaks,

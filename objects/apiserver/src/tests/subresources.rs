@@ -276,3 +276,44 @@ async fn leaked_node_port_is_released_after_three_repair_passes_without_changes(
     api.create("services", with_port("new", 30_001)).await.expect("the port is free");
     api.create("services", with_port("other", 30_002)).await.expect_err("a Service has the port");
 }
+
+#[tokio::test]
+async fn repair_restores_node_ports_but_frees_nothing_while_a_service_is_unreadable() {
+    use resources::core::service::node_ports::{replace_ports_at, taken_ports};
+
+    use crate::controllers::service_leaks::{UnusedAddresses, UnusedPorts};
+
+    let api = Api::new().await;
+    for (name, port) in [("damaged", 30_001), ("intact", 30_002)] {
+        let mut service = service(name, "NodePort");
+        service["spec"]["ports"][0]["nodePort"] = port.into();
+        api.create("services", service).await.expect("it is created");
+    }
+    let (addresses, registry) = ("networking.k8s.io/ipaddresses", &api.registry);
+    let address = json!({
+        "metadata": {
+            "name": "192.0.2.1",
+            "labels": {"ipaddress.kubernetes.io/managed-by": "ipallocator.k8s.io"},
+        },
+        "spec": {"parentRef": {"resource": "services", "namespace": "default", "name": "gone"}},
+    });
+    api.create(addresses, address).await.expect("it is created");
+    let resource = registry.resource("", "v1", "services").expect("it is served");
+    let (_, revision) = taken_ports(registry, &resource).await.expect("read");
+    let replaced = replace_ports_at(registry, &resource, [30_001].into(), revision).await;
+    assert!(replaced.expect("written"));
+    let stored = registry.get_latest(&resource, "default", "damaged").await.expect("read");
+    let (key, revision) = (resource.key("default", "damaged"), stored.expect("stored").revision);
+    registry.storage().replace(&key, revision, "damaged".into(), None).await.expect("written");
+    api.list_names("services", ListOptions::default()).await.expect_err("one is unreadable");
+    let before = api.list_names(addresses, ListOptions::default()).await.expect("listed");
+
+    let (mut unused_addresses, mut unused_ports) =
+        (UnusedAddresses::default(), UnusedPorts::default());
+    for _ in 0..5 {
+        unused_addresses.pass(registry).await.expect("the pass succeeds");
+        unused_ports.pass(registry).await.expect("the pass succeeds");
+    }
+    assert_eq!(api.list_names(addresses, ListOptions::default()).await.expect("listed"), before);
+    assert_eq!(taken_ports(registry, &resource).await.expect("read").0, [30_001, 30_002].into());
+}

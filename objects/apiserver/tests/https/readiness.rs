@@ -11,6 +11,8 @@ const FLOW_SCHEMAS: (&str, &str) = ("/flowschemas/", "priority-and-fairness-conf
 const ADDRESSES: (&str, &str) = ("/ipaddresses/", "start-service-ip-repair-controllers");
 const FLOW_SCHEMA: &str = "/apis/flowcontrol.apiserver.k8s.io/v1/flowschemas/probes";
 const ADDRESS: &str = "/apis/networking.k8s.io/v1/ipaddresses/10.0.0.77";
+const NEXT_ADDRESS: &str = "/apis/networking.k8s.io/v1/ipaddresses/10.0.0.78";
+const SERVICES: &str = "/api/v1/namespaces/default/services";
 
 /// What the store does with a create under some part of a key.
 #[derive(Clone, Copy, PartialEq)]
@@ -18,35 +20,45 @@ enum Gate {
     Open,
     Hold(&'static str),
     Reject(&'static str),
+    RejectOnce(&'static str),
 }
 
-/// Returns a store from which the object at `path` has been deleted, and its gate.
-async fn store_without(path: &str) -> (Arc<impl Storage + use<>>, watch::Sender<Gate>) {
-    let (gate, seen) = watch::channel(Gate::Open);
+/// Returns a store from which the objects at `paths` have been deleted, and its gate.
+async fn store_without(paths: &[&str]) -> (Arc<impl Storage + use<>>, watch::Sender<Gate>) {
+    let gate = watch::Sender::new(Gate::Open);
+    let shared = gate.clone();
     let storage = Arc::new(FaultyStorage(MemoryStorage::default(), move |key: String| {
-        let mut seen = seen.clone();
+        let (gate, mut seen) = (shared.clone(), shared.subscribe());
         async move {
             let passes = |it: &Gate| !matches!(it, Gate::Hold(part) if key.contains(part));
-            match seen.wait_for(passes).await.as_deref() {
-                Ok(Gate::Reject(part)) if key.contains(part) => Err(StorageError::NoSpace),
+            let state = *seen.wait_for(passes).await.expect("the gate exists");
+            match state {
+                Gate::Reject(part) if key.contains(part) => Err(StorageError::NoSpace),
+                Gate::RejectOnce(part) if key.contains(part) => {
+                    gate.send_replace(Gate::Open);
+                    Err(StorageError::Overloaded { reason: "busy".to_owned() })
+                }
                 _ => Ok(()),
             }
         }
     }));
     let first = TestServer::with_storage(Arc::clone(&storage), |_| {}).await;
-    let spec = json!({"clusterIP": "10.0.0.77", "ports": [{"port": 80}]});
-    let service = json!({"metadata": {"name": "web"}, "spec": spec});
-    let created = first.post("/api/v1/namespaces/default/services", &service).await;
-    assert_eq!(created.code, 201, "{}", created.message());
-    first.get_until(path, |it| it.code == 200).await;
+    for (name, address) in [("web", "10.0.0.77"), ("www", "10.0.0.78")] {
+        let spec = json!({"clusterIP": address, "ports": [{"port": 80}]});
+        let created =
+            first.post(SERVICES, &json!({"metadata": {"name": name}, "spec": spec})).await;
+        assert_eq!(created.code, 201, "{}", created.message());
+    }
     gate.send_replace(Gate::Reject("/"));
-    assert_eq!(first.request("DELETE", path, &[], "").await.code, 200);
+    for path in paths {
+        assert_eq!(first.request("DELETE", path, &[], "").await.code, 200, "{path}");
+    }
     first.server.stop().await;
     (storage, gate)
 }
 
 async fn assert_readiness_waits_for(path: &str, (part, hook): (&'static str, &str)) {
-    let (storage, gate) = store_without(path).await;
+    let (storage, gate) = store_without(&[path]).await;
     gate.send_replace(Gate::Hold(part));
     let server = TestServer::start(storage, |_| {}).await;
     server.get_until(&format!("/readyz?exclude=poststarthook/{hook}"), |it| it.code == 200).await;
@@ -69,10 +81,41 @@ async fn readiness_waits_for_the_missing_allocation_of_a_service() {
 #[tokio::test]
 async fn a_store_that_rejects_these_writes_does_not_prevent_readiness() {
     for (path, (part, _)) in [(FLOW_SCHEMA, FLOW_SCHEMAS), (ADDRESS, ADDRESSES)] {
-        let (storage, gate) = store_without(path).await;
+        let (storage, gate) = store_without(&[path]).await;
         gate.send_replace(Gate::Reject(part));
         let server = TestServer::with_storage(storage, |_| {}).await;
         assert_eq!((server.get("/readyz").await.code, server.get(path).await.code), (200, 404));
+    }
+}
+
+#[tokio::test]
+async fn readiness_waits_for_the_retry_of_a_write_that_failed_once() {
+    for (path, (part, _)) in [(FLOW_SCHEMA, FLOW_SCHEMAS), (ADDRESS, ADDRESSES)] {
+        let (storage, gate) = store_without(&[path]).await;
+        gate.send_replace(Gate::RejectOnce(part));
+        let server = TestServer::with_storage(storage, |_| {}).await;
+        assert!(*gate.borrow() == Gate::Open, "no write of {path} was rejected");
+        assert_eq!(server.get(path).await.code, 200, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn the_repair_of_one_service_does_not_wait_for_that_of_another() {
+    let (storage, gate) = store_without(&[ADDRESS, NEXT_ADDRESS]).await;
+    gate.send_replace(Gate::Hold("/ipaddresses/10.0.0.77"));
+    let server = TestServer::start(storage, |_| {}).await;
+    server.get_until(NEXT_ADDRESS, |it| it.code == 200).await;
+    assert_eq!(server.get(ADDRESS).await.code, 404);
+}
+
+#[tokio::test]
+async fn an_unreadable_service_or_address_does_not_prevent_the_repair_of_others() {
+    for key in ["/services/specs/default/damaged", "/ipaddresses/10.0.0.77"] {
+        let (storage, gate) = store_without(&[ADDRESS, NEXT_ADDRESS]).await;
+        gate.send_replace(Gate::Open);
+        storage.create(key, Bytes::from("damaged"), None).await.expect("written");
+        let server = TestServer::with_storage(storage, |_| {}).await;
+        assert_eq!(server.get(NEXT_ADDRESS).await.code, 200, "{key}");
     }
 }
 

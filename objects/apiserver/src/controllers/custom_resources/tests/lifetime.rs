@@ -177,7 +177,8 @@ async fn finalization_from_a_stale_cache_deletes_no_unserved_object() {
     let (storage, server) = start_with_unserved_object().await;
     let mut value = server.get(NAMESPACE).await.expect("it is terminating");
     value["spec"] = json!({});
-    server.registry.list_latest(("", "v1", "namespaces")).await.expect("the cache is current");
+    let listed = server.registry.list_values(("", "v1", "namespaces"), Default::default()).await;
+    listed.expect("the cache is current");
     storage.hold(true);
     finalize_namespace(&server, false).await.expect("finalized");
     server.create("/v1/namespaces", tab("default")).await.expect("created");
