@@ -49,6 +49,7 @@ impl FaultClock {
         if let Ok(outcome) = tokio::time::timeout(SLOW_STEP, &mut step).await {
             return outcome;
         }
+        println!("a step has taken {SLOW_STEP:?}, so no fault starts until it has ended");
         self.slow_steps.update(|count| count + 1);
         let outcome = step.await;
         self.slow_steps.update(|count| count - 1);

@@ -149,6 +149,18 @@ pub(super) fn sort_rival_autoscalers(value: &mut Value) {
     }
 }
 
+/// Removes the nominated node of a pod that has claims. Like kube-scheduler, Engram makes one
+/// attempt to nominate a pod that awaits a volume or a device, so a fault can lose that write.
+pub(super) fn remove_nomination_for_claims(pod: &mut Value) {
+    let is_claim = |it: &Value| it.get("persistentVolumeClaim").or(it.get("ephemeral")).is_some();
+    let mut volumes = pod["spec"]["volumes"].as_array().into_iter().flatten();
+    if (volumes.any(is_claim) || pod["spec"]["resourceClaims"].is_array())
+        && let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut)
+    {
+        status.remove("nominatedNodeName");
+    }
+}
+
 /// Whether a word is a generated suffix, a hash, or the minute in the name of a CronJob's Job.
 fn looks_random(word: &str) -> bool {
     let is_minute = word.len() == 8 && has_shape(word, "99999999");

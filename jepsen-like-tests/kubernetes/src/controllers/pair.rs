@@ -247,13 +247,12 @@ impl ClusterPair<'_> {
             ignored
                 .push((if is_of_events { kind } else { &player.mirror.kind(kind)?.kind }, place));
         }
+        let mut objects = player.objects();
         if self.flags.faults {
             // A killed process loses the events that it has not sent yet.
             ignored.push(("event", ""));
-            // Like kube-scheduler, Engram makes one attempt to nominate a pod that awaits a volume.
-            ignored.push(("Pod", "status.nominatedNodeName"));
+            objects.iter_mut().for_each(mask::remove_nomination_for_claims);
         }
-        let mut objects = player.objects();
         if self.flags.against == "upstream" || std::ptr::eq(player.mirror, &self.mirrors[0]) {
             objects.iter_mut().for_each(mask::sort_rival_autoscalers);
         }
