@@ -6,7 +6,6 @@
 
 use api_base::status::FieldErrors;
 use api_base::validation::at::At;
-use api_base::validation::edit;
 use api_base::validation::go_value;
 use schema::Value;
 
@@ -51,13 +50,4 @@ fn narrows(term: &Value, old: &Value) -> bool {
         return new == old;
     }
     new.iter().zip(old).all(|(new, old)| new.starts_with(old))
-}
-
-/// Restores the fields that [`validate`] has checked, so that the rest of the spec can be compared.
-pub(super) fn restore_checked_fields(spec: &mut Value, old: &Value) {
-    edit::take_from(spec, old, "nodeSelector");
-    let others = ["podAffinity", "podAntiAffinity"];
-    if others.iter().all(|field| spec["affinity"][*field] == old["affinity"][*field]) {
-        edit::take_from(spec, old, "affinity");
-    }
 }

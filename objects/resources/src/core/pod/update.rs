@@ -100,27 +100,31 @@ fn validate_gates_update(new: &At, old: &At, errors: &mut FieldErrors) {
 }
 
 fn only_mutable_fields_differ(new: &Value, old: &Value) -> bool {
-    let mut new = new.clone();
-    for list in ["containers", "initContainers"] {
-        let before = old.get(list).and_then(Value::as_array).cloned().unwrap_or_default();
-        let mut before = before.iter();
-        edit::each(&mut new, list, |container| {
-            if let Some(previous) = before.next() {
-                edit::take_from(container, previous, "image");
-            }
-        });
-    }
-    if !edit::is_zero(old.get("schedulingGates")) {
-        gated::restore_checked_fields(&mut new, old);
-    }
-    for field in ["activeDeadlineSeconds", "schedulingGates", "tolerations"] {
-        edit::take_from(&mut new, old, field);
-    }
-    let previous = old.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
-    if previous.is_some_and(|seconds| seconds < 0) && new["terminationGracePeriodSeconds"] == 1 {
-        edit::take_from(&mut new, old, "terminationGracePeriodSeconds");
-    }
-    new == *old
+    let is_gated = !edit::is_zero(old.get("schedulingGates"));
+    all_fields(new, old, |field, new, old| match field {
+        "activeDeadlineSeconds" | "schedulingGates" | "tolerations" => true,
+        "containers" | "initContainers" => {
+            // The caller has compared the lengths.
+            let [new, old] = [new, old].map(|list| list.as_array().into_iter().flatten());
+            new.zip(old).all(|(new, old)| all_fields(new, old, |it, a, b| it == "image" || a == b))
+        }
+        // `gated::validate` has checked the node selector and the node affinity.
+        "nodeSelector" if is_gated => true,
+        "affinity" if is_gated && new["nodeAffinity"] != old["nodeAffinity"] => {
+            ["podAffinity", "podAntiAffinity"].into_iter().all(|part| new[part] == old[part])
+        }
+        "terminationGracePeriodSeconds" if old.as_i64().is_some_and(i64::is_negative) => {
+            new == old || *new == 1
+        }
+        _ => new == old,
+    })
+}
+
+/// Returns whether `holds` accepts the name and both values of each field of either object.
+fn all_fields(new: &Value, old: &Value, holds: impl Fn(&str, &Value, &Value) -> bool) -> bool {
+    let [in_new, in_old] = [new, old].map(|it| it.as_object().into_iter().flat_map(|it| it.keys()));
+    let mut names = in_new.chain(in_old.filter(|name| new.get(name.as_str()).is_none()));
+    names.all(|name| holds(name, &new[name.as_str()], &old[name.as_str()]))
 }
 
 /// Returns one line for each field that differs, with its old and its new value.
