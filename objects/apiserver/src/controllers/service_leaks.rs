@@ -18,7 +18,7 @@ use registry::{Registry, object};
 use resources::core::service::addresses::{
     ServiceAddresses, claim, free, has_service_parent, is_allocation_of, is_managed, reclaim,
 };
-use resources::core::service::node_ports::{replace_ports_at, taken_ports};
+use resources::core::service::node_ports::{change_ports, replace_ports_at, taken_ports};
 use schema::Value;
 
 use super::first_pass::FirstPass;
@@ -70,12 +70,17 @@ async fn list_readable(
 ) -> Result<(Vec<Value>, bool), Status> {
     let resource_version = resource_version.map(str::to_owned);
     let query = ListQuery { resource_version, ..ListQuery::default() };
-    if let Ok(all) = registry.list_values(resource, query.clone()).await {
-        return Ok((all, true));
-    }
+    let error = match registry.list_values(resource, query.clone()).await {
+        Ok(all) => return Ok((all, true)),
+        Err(status) => status.message,
+    };
     let query = ListQuery { skips_unreadable: true, ..query };
     let readable = registry.list_values(resource, query).await?;
-    tracing::warn!(resource = resource.2, "the repair of allocations could not read all objects");
+    tracing::warn!(
+        resource = resource.2,
+        error,
+        "the repair of allocations got an incomplete list"
+    );
     Ok((readable, false))
 }
 
@@ -129,11 +134,16 @@ impl UnusedAddresses {
 }
 
 /// Restores the addresses of each Service, even if that fails for others. Returns the first error.
+/// Stops when a whole batch fails, as it does in a full or unavailable store.
 async fn restore_all(registry: &Registry, services: &[&Value]) -> Result<(), Status> {
     let mut outcome = Ok(());
     for batch in services.chunks(RESTORES_MAX) {
         let outcomes = join_all(batch.iter().map(|it| restore_addresses(registry, it))).await;
+        let has_all_failed = outcomes.iter().all(Result::is_err);
         outcome = outcomes.into_iter().fold(outcome, Result::and);
+        if has_all_failed {
+            break;
+        }
     }
     outcome
 }
@@ -170,11 +180,14 @@ impl UnusedPorts {
             return Ok(());
         };
         let before = std::mem::take(&mut self.0);
-        let (taken, revision) = taken_ports(registry, &resource).await?;
         let ports_of = |services: Vec<Value>| -> BTreeSet<u16> {
             services.iter().flat_map(|it| ServiceAddresses::of(it).ports).collect()
         };
-        if ports_of(list_readable(registry, SERVICES, CACHED).await?.0) == taken {
+        // Order: a Service that is listed both before and after the read of the allocation had its
+        // ports in between.
+        let earlier = ports_of(list_readable(registry, SERVICES, CACHED).await?.0);
+        let (taken, revision) = taken_ports(registry, &resource).await?;
+        if earlier == taken {
             return Ok(());
         }
         let (services, is_complete) = list_readable(registry, SERVICES, None).await?;
@@ -189,16 +202,22 @@ impl UnusedPorts {
                 wanted.insert(port);
             }
         }
-        let (unused, missing) =
-            (Vec::from_iter(&taken - &wanted), Vec::from_iter(&wanted - &taken));
-        if wanted == taken || !replace_ports_at(registry, &resource, wanted, revision).await? {
-            return Ok(());
+        let (mut unused, mut missing) = (&taken - &wanted, &wanted - &taken);
+        if wanted != taken && !replace_ports_at(registry, &resource, wanted, revision).await? {
+            // Other writes delay the freeing of ports, but must not delay a restore.
+            (unused, missing) = (BTreeSet::new(), &missing & &earlier);
+            let restore = |ports: &mut BTreeSet<u16>| {
+                ports.extend(&missing);
+                Ok(())
+            };
+            change_ports(registry, &resource, false, restore).await?;
         }
         if !unused.is_empty() {
-            tracing::info!(ports = ?unused, "freed node ports that no Service has");
+            tracing::info!(ports = ?Vec::from_iter(unused), "freed node ports that no Service has");
         }
         if !missing.is_empty() {
-            tracing::info!(ports = ?missing, "restored the allocation of node ports");
+            let ports = Vec::from_iter(missing);
+            tracing::info!(?ports, "restored the allocation of node ports");
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use api_storage::storage::Revision;
 use registry::system_objects::{SystemObjects, SystemWrite};
+use resources::core::service::node_ports::taken_ports;
 
 use super::parents::replace_team;
 use super::*;
@@ -41,6 +42,26 @@ async fn repair_leaves_a_node_port_that_a_deletion_is_about_to_release() {
     };
     let delete = api.delete("services a", DeleteOptions::default());
     storage.interrupt("/ranges/", delete, repair).await.expect("deleted");
+}
+
+#[tokio::test]
+async fn repair_restores_a_node_port_although_another_is_allocated_meanwhile() {
+    let (storage, api, other) = Api::pair().await;
+    let create = async |name: &str, port: u16| {
+        let mut service = service(name, "NodePort");
+        service["spec"]["ports"][0]["nodePort"] = port.into();
+        other.create("services", service).await.expect("created");
+    };
+    create("a", 30_001).await;
+    let services = api.registry.resource("", "v1", "services").expect("served");
+    let (_, revision) = taken_ports(&api.registry, &services).await.expect("read");
+    storage.delete_if("/ranges/servicenodeports", revision).await.expect("deleted");
+    api.sync("services").await;
+    let mut unused = UnusedPorts::default();
+    let repair = storage.interrupt("/ranges/", unused.pass(&api.registry), create("b", 30_002));
+    repair.await.expect("the pass succeeds");
+    let (taken, _) = taken_ports(&api.registry, &services).await.expect("read");
+    assert_eq!(taken, [30_001, 30_002].into());
 }
 
 #[tokio::test]

@@ -1,5 +1,7 @@
 //! The server reports that it is ready only after it has written what clients rely on.
 
+use std::collections::BTreeSet;
+
 use api_storage::storage::StorageError;
 use serde_json::json;
 use tokio::sync::watch;
@@ -86,6 +88,29 @@ async fn a_store_that_rejects_these_writes_does_not_prevent_readiness() {
         let server = TestServer::with_storage(storage, |_| {}).await;
         assert_eq!((server.get("/readyz").await.code, server.get(path).await.code), (200, 404));
     }
+}
+
+#[tokio::test]
+async fn a_full_store_is_not_tried_for_each_missing_address() {
+    let (count, tried) = (200, watch::Sender::new(BTreeSet::new()));
+    let shared = tried.clone();
+    let storage = Arc::new(FaultyStorage(MemoryStorage::default(), move |key: String| {
+        let is_repair = key.starts_with("/ipaddresses/192.0.2.");
+        shared.send_if_modified(|tried| is_repair && tried.insert(key));
+        async move { if is_repair { Err(StorageError::NoSpace) } else { Ok(()) } }
+    }));
+    for number in 1..=count {
+        let service = json!({
+            "apiVersion": "v1", "kind": "Service",
+            "metadata": {"namespace": "default", "name": format!("s{number}")},
+            "spec": {"clusterIP": format!("192.0.2.{number}"), "ports": [{"port": 80}]},
+        });
+        let key = format!("/services/specs/default/s{number}");
+        storage.create(&key, service.to_string().into(), None).await.expect("written");
+    }
+    let _server = TestServer::with_storage(storage, |_| {}).await;
+    let tried = tried.borrow().len();
+    assert!((1..count / 2).contains(&tried), "{tried} of {count} addresses were tried");
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ const OTHER_PORTS: &str = "engram.dev/other-ports";
 const ATTEMPTS_MAX: usize = 1000;
 
 /// Updates the node port allocation with `f`, and retries after a conflict.
-pub(crate) async fn change_ports<F>(
+pub async fn change_ports<F>(
     registry: &Registry,
     resource: &ServedResource,
     dry_run: bool,
