@@ -33,9 +33,10 @@ struct Positions<'a> {
 }
 
 impl<'a> Positions<'a> {
-    fn new(list: &'a [Value], identity: ElementIdentity<'a>) -> Self {
-        let mut first = HashMap::with_capacity(list.len());
-        for (index, element) in list.iter().enumerate() {
+    fn new(list: impl IntoIterator<Item = &'a Value>, identity: ElementIdentity<'a>) -> Self {
+        let list = list.into_iter();
+        let mut first = HashMap::with_capacity(list.size_hint().0);
+        for (index, element) in list.enumerate() {
             first.entry(identity.of(element)).or_insert(index);
         }
         Self { identity, first }
@@ -48,11 +49,11 @@ impl<'a> Positions<'a> {
 
 /// Orders the elements of a merged list. `before` is the list as it was, `wanted` names elements in
 /// the order in which they should come.
-pub(super) fn order_elements(
+pub(super) fn order_elements<'a>(
     merged: Vec<Value>,
-    wanted: &[Value],
-    before: &[Value],
-    identity: ElementIdentity<'_>,
+    wanted: impl IntoIterator<Item = &'a Value>,
+    before: &'a [Value],
+    identity: ElementIdentity<'a>,
 ) -> Vec<Value> {
     let wanted = Positions::new(wanted, identity);
     let before = Positions::new(before, identity);

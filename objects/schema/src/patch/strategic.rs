@@ -163,7 +163,7 @@ impl<'a> Merger<'a> {
                 return Ok(original.into_iter().filter(|value| !deleted.contains(value)).collect());
             }
             let merged = distinct(original.iter().chain(patch.iter()));
-            return Ok(order_elements(merged, patch, &original, ElementIdentity::Scalar));
+            return Ok(order_elements(merged, &*patch, &original, ElementIdentity::Scalar));
         }
         let Some(merge_key) = field_strategy.merge_key else {
             return Err(PatchError::internal(format!(
@@ -176,7 +176,8 @@ impl<'a> Merger<'a> {
             self.merge_elements(original.clone(), &mut patch, merge_key, field_strategy.shape)?;
         require_merge_key(&merged, merge_key)?;
         require_merge_key(&original, merge_key)?;
-        Ok(order_elements(merged, &patch, &original, ElementIdentity::Key(merge_key)))
+        let wanted = patch.iter().map(|element| &**element);
+        Ok(order_elements(merged, wanted, &original, ElementIdentity::Key(merge_key)))
     }
 
     /// Merges list elements that have the same merge key, and appends the other elements of the
@@ -184,7 +185,7 @@ impl<'a> Merger<'a> {
     fn merge_elements(
         &self,
         mut merged: Vec<Value>,
-        patch: &mut [Value],
+        patch: &mut [&mut Value],
         merge_key: &str,
         shape: &Shape,
     ) -> Result<Vec<Value>, PatchError> {
@@ -198,7 +199,7 @@ impl<'a> Merger<'a> {
         }
         let mut patched = HashSet::new();
         for element in patch {
-            let Value::Object(patch) = element else { continue };
+            let Value::Object(patch) = &mut **element else { continue };
             let Some(key) = patch.get(merge_key) else {
                 return Err(no_merge_key(patch, merge_key));
             };
@@ -215,7 +216,7 @@ impl<'a> Merger<'a> {
                 }
                 None => {
                     positions.insert(key.clone(), merged.len());
-                    merged.push(element.clone());
+                    merged.push(Value::clone(element));
                 }
             }
         }
@@ -250,7 +251,7 @@ impl<'a> Merger<'a> {
                 ));
             };
             let before = original.get(name).cloned().map(as_list).transpose()?;
-            let change = patch.get(name).cloned().map(as_list).transpose()?;
+            let change = patch.remove(name).map(as_list).transpose()?;
             let field_strategy = self.list_field_strategy(shape, name)?;
             check_order(change.as_deref().unwrap_or_default(), &wanted, field_strategy.merge_key)?;
             let merged = match (before.clone(), change) {
@@ -266,7 +267,6 @@ impl<'a> Merger<'a> {
             let sorted =
                 self.in_wanted_order(merged, &wanted, &before, field_strategy.merge_key)?;
             original.insert(name.to_owned(), Value::Array(sorted));
-            patch.remove(name);
         }
         Ok(())
     }
@@ -391,33 +391,37 @@ fn retain_keys(original: &mut JsonObject, patch: &mut JsonObject) -> Result<(), 
 
 /// Applies the `$patch` directives among the elements of a patch list. Returns the remaining
 /// elements of the original list and of the patch list.
-fn apply_element_directives(
+fn apply_element_directives<'a>(
     original: Vec<Value>,
-    patch: &[Value],
+    patch: &'a mut [Value],
     merge_key: &str,
-) -> Result<(Vec<Value>, Vec<Value>), PatchError> {
+) -> Result<(Vec<Value>, Vec<&'a mut Value>), PatchError> {
     let mut plain = Vec::new();
     let mut deleted = HashSet::new();
     let mut replaces = false;
     for element in patch {
+        if element.is_object() && element.get(DIRECTIVE).is_none() {
+            plain.push(element);
+            continue;
+        }
         let Some(object) = element.as_object() else { continue };
-        match object.get(DIRECTIVE).map(|directive| (directive, directive.as_str())) {
-            None => plain.push(element.clone()),
-            Some((_, Some("delete"))) => {
+        let directive = &object[DIRECTIVE];
+        match directive.as_str() {
+            Some("delete") => {
                 let key = object.get(merge_key).ok_or_else(|| no_merge_key(object, merge_key))?;
                 deleted.insert(key);
             }
-            Some((_, Some("replace"))) => replaces = true,
-            Some((_, Some("merge"))) => {
+            Some("replace") => replaces = true,
+            Some("merge") => {
                 return Err(PatchError::internal(
                     "merging lists cannot yet be specified in the patch",
                 ));
             }
-            Some((directive, _)) => return Err(bad_directive(directive, object)),
+            _ => return Err(bad_directive(directive, object)),
         }
     }
     if replaces {
-        return Ok((plain, Vec::new()));
+        return Ok((plain.into_iter().map(|element| element.clone()).collect(), Vec::new()));
     }
     let stays = |element: &Value| !element.get(merge_key).is_some_and(|key| deleted.contains(key));
     Ok((original.into_iter().filter(stays).collect(), plain))
