@@ -22,6 +22,9 @@ use server::{MeasuredServer, RequestCost};
 
 /// The cost budget of a request. A request may exceed it only if it also does on kube-apiserver.
 const BUDGET: RequestCost = RequestCost { cpu_ms: 1_000, memory_mib: 256 };
+/// The budget of a request that takes kube-apiserver past the [`CEILING`].
+const TWICE_BUDGET: RequestCost =
+    RequestCost { cpu_ms: 2 * BUDGET.cpu_ms, memory_mib: 2 * BUDGET.memory_mib };
 /// A request is abandoned at this cost.
 const CEILING: RequestCost = RequestCost { cpu_ms: 10_000, memory_mib: 2_048 };
 /// The maximum factor by which the cost may grow for ten times the size. Quadratic growth
@@ -128,7 +131,10 @@ impl CostMeter<'_> {
         if self.exceeds_budget(large) {
             let upstream = self.measure_upstream(case, count, large).await?;
             let figures = format!("{figures}; kube-apiserver takes at least {upstream}");
-            ensure!(upstream.exceeds_budget_like(large), "the request is too expensive: {figures}");
+            // At the ceiling, kube-apiserver is stopped before its other costs are known.
+            let is_as_costly = upstream.exceeds_budget_like(large)
+                || (upstream.exceeds(CEILING) && status.is_some() && !large.exceeds(TWICE_BUDGET));
+            ensure!(is_as_costly, "the request is too expensive: {figures}");
             println!("expensive on both: {}: {figures}", case.name());
         }
         Ok(())
