@@ -49,7 +49,9 @@ impl FaultClock {
         if let Ok(outcome) = tokio::time::timeout(SLOW_STEP, &mut step).await {
             return outcome;
         }
-        println!("a step has taken {SLOW_STEP:?}, so no fault starts until it has ended");
+        if self.count.get() > 0 {
+            println!("a step has taken {SLOW_STEP:?}, so no fault starts until it has ended");
+        }
         self.slow_steps.update(|count| count + 1);
         let outcome = step.await;
         self.slow_steps.update(|count| count - 1);
