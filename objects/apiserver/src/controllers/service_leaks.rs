@@ -7,11 +7,11 @@
 //! duration of a request, and only after the store has confirmed this. The clocks of other servers
 //! are never used.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use api_base::status::Status;
-use api_storage::cache::ListQuery;
+use api_storage::cache::{CacheError, ListQuery};
 use api_storage::storage::Revision;
 use futures::future::join_all;
 use registry::{Registry, object};
@@ -106,8 +106,9 @@ impl UnusedAddresses {
         let allocated: HashMap<_, _> =
             addresses.iter().map(|it| (object::text(it, "name"), it)).collect();
         let is_damaged = |service: &&Value| {
-            let is_intact = |address: &String| {
-                allocated.get(address.as_str()).is_some_and(|it| is_allocation_of(it, service))
+            let is_intact = |address: &String| match allocated.get(address.as_str()) {
+                Some(allocation) => is_allocation_of(allocation, service),
+                None => has_unreadable_allocation(registry, address),
             };
             !ServiceAddresses::of(service).addresses.iter().all(is_intact)
         };
@@ -131,6 +132,15 @@ impl UnusedAddresses {
         }
         Ok(())
     }
+}
+
+/// Returns whether the `IPAddress` of an address is unreadable. It cannot be corrected, but it
+/// still reserves the address.
+fn has_unreadable_allocation(registry: &Registry, address: &str) -> bool {
+    registry.resource(ADDRESSES.0, ADDRESSES.1, ADDRESSES.2).is_some_and(|resource| {
+        let cached = registry.cache(&resource).try_peek(None, address);
+        cached.is_err_and(|error| !matches!(error, CacheError::NotReady))
+    })
 }
 
 /// Restores the addresses of each Service, even if that fails for others. Returns the first error.
@@ -180,18 +190,16 @@ impl UnusedPorts {
             return Ok(());
         };
         let before = std::mem::take(&mut self.0);
-        let ports_of = |services: Vec<Value>| -> BTreeSet<u16> {
-            services.iter().flat_map(|it| ServiceAddresses::of(it).ports).collect()
-        };
         // Order: a Service that is listed both before and after the read of the allocation had its
         // ports in between.
-        let earlier = ports_of(list_readable(registry, SERVICES, CACHED).await?.0);
+        let earlier = port_owners(list_readable(registry, SERVICES, CACHED).await?.0);
         let (taken, revision) = taken_ports(registry, &resource).await?;
-        if earlier == taken {
+        if earlier.keys().eq(&taken) {
             return Ok(());
         }
         let (services, is_complete) = list_readable(registry, SERVICES, None).await?;
-        let mut wanted = ports_of(services);
+        let owners = port_owners(services);
+        let mut wanted: BTreeSet<u16> = owners.keys().copied().collect();
         if !is_complete {
             wanted.extend(&taken);
         }
@@ -205,7 +213,8 @@ impl UnusedPorts {
         let (mut unused, mut missing) = (&taken - &wanted, &wanted - &taken);
         if wanted != taken && !replace_ports_at(registry, &resource, wanted, revision).await? {
             // Other writes delay the freeing of ports, but must not delay a restore.
-            (unused, missing) = (BTreeSet::new(), &missing & &earlier);
+            unused.clear();
+            missing.retain(|port| owners.get(port) == earlier.get(port));
             let restore = |ports: &mut BTreeSet<u16>| {
                 ports.extend(&missing);
                 Ok(())
@@ -221,4 +230,15 @@ impl UnusedPorts {
         }
         Ok(())
     }
+}
+
+/// Returns the UID of the Service that has each node port.
+fn port_owners(services: Vec<Value>) -> BTreeMap<u16, String> {
+    let mut owners = BTreeMap::new();
+    for service in &services {
+        for port in ServiceAddresses::of(service).ports {
+            owners.insert(port, object::text(service, "uid").to_owned());
+        }
+    }
+    owners
 }

@@ -65,6 +65,28 @@ async fn repair_restores_a_node_port_although_another_is_allocated_meanwhile() {
 }
 
 #[tokio::test]
+async fn repair_does_not_restore_the_node_port_of_a_service_that_came_back_and_went_again() {
+    let (storage, api, _) = Api::pair().await;
+    let other = Api::with_storage(storage.without_faults(), 3);
+    let mut with_port = service("a", "NodePort");
+    with_port["spec"]["ports"][0]["nodePort"] = 30_001.into();
+    let create = async || drop(other.create("services", with_port.clone()).await.expect("created"));
+    let delete = async || {
+        other.delete("services a", DeleteOptions::default()).await.expect("deleted");
+    };
+    create().await;
+    api.sync("services").await;
+    storage.hold(true);
+    delete().await;
+    let mut unused = UnusedPorts::default();
+    // The Service comes back while the repair's second list waits for the held cache.
+    let repair = async { tokio::join!(biased; unused.pass(&api.registry), create()).0 };
+    storage.interrupt("/ranges/", repair, delete()).await.expect("the pass succeeds");
+    let services = api.registry.resource("", "v1", "services").expect("served");
+    assert_eq!(taken_ports(&api.registry, &services).await.expect("read").0, [].into());
+}
+
+#[tokio::test]
 async fn deletion_of_a_collection_leaves_the_successor_of_a_listed_object() {
     let (storage, api, other) = Api::pair().await;
     api.create("configmaps", named("a")).await.expect("created");

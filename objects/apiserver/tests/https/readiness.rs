@@ -59,6 +59,19 @@ async fn store_without(paths: &[&str]) -> (Arc<impl Storage + use<>>, watch::Sen
     (storage, gate)
 }
 
+/// Stores Services with the addresses from 192.0.2.1 on, and without allocations.
+async fn store_services(storage: &impl Storage, count: usize) {
+    for number in 1..=count {
+        let service = json!({
+            "apiVersion": "v1", "kind": "Service",
+            "metadata": {"namespace": "default", "name": format!("s{number:03}")},
+            "spec": {"clusterIP": format!("192.0.2.{number}"), "ports": [{"port": 80}]},
+        });
+        let key = format!("/services/specs/default/s{number:03}");
+        storage.create(&key, service.to_string().into(), None).await.expect("written");
+    }
+}
+
 async fn assert_readiness_waits_for(path: &str, (part, hook): (&'static str, &str)) {
     let (storage, gate) = store_without(&[path]).await;
     gate.send_replace(Gate::Hold(part));
@@ -99,15 +112,7 @@ async fn a_full_store_is_not_tried_for_each_missing_address() {
         shared.send_if_modified(|tried| is_repair && tried.insert(key));
         async move { if is_repair { Err(StorageError::NoSpace) } else { Ok(()) } }
     }));
-    for number in 1..=count {
-        let service = json!({
-            "apiVersion": "v1", "kind": "Service",
-            "metadata": {"namespace": "default", "name": format!("s{number}")},
-            "spec": {"clusterIP": format!("192.0.2.{number}"), "ports": [{"port": 80}]},
-        });
-        let key = format!("/services/specs/default/s{number}");
-        storage.create(&key, service.to_string().into(), None).await.expect("written");
-    }
+    store_services(&*storage, count).await;
     let _server = TestServer::with_storage(storage, |_| {}).await;
     let tried = tried.borrow().len();
     assert!((1..count / 2).contains(&tried), "{tried} of {count} addresses were tried");
@@ -142,6 +147,18 @@ async fn an_unreadable_service_or_address_does_not_prevent_the_repair_of_others(
         let server = TestServer::with_storage(storage, |_| {}).await;
         assert_eq!(server.get(NEXT_ADDRESS).await.code, 200, "{key}");
     }
+}
+
+#[tokio::test]
+async fn many_unreadable_addresses_do_not_prevent_the_repair_of_a_later_one() {
+    let storage = Arc::new(MemoryStorage::default());
+    store_services(&*storage, 200).await;
+    for number in 1..200 {
+        let key = format!("/ipaddresses/192.0.2.{number}");
+        storage.create(&key, Bytes::from("damaged"), None).await.expect("written");
+    }
+    let server = TestServer::with_storage(storage, |_| {}).await;
+    assert_eq!(server.get("/apis/networking.k8s.io/v1/ipaddresses/192.0.2.200").await.code, 200);
 }
 
 #[tokio::test]
