@@ -131,11 +131,13 @@ impl CostMeter<'_> {
         if self.exceeds_budget(large) {
             let upstream = self.measure_upstream(case, count, large).await?;
             let figures = format!("{figures}; kube-apiserver takes at least {upstream}");
+            let is_like = upstream.exceeds_budget_like(large);
             // At the ceiling, kube-apiserver is stopped before its other costs are known.
-            let is_as_costly = upstream.exceeds_budget_like(large)
+            let is_as_costly = is_like
                 || (upstream.exceeds(CEILING) && status.is_some() && !large.exceeds(TWICE_BUDGET));
             ensure!(is_as_costly, "the request is too expensive: {figures}");
-            println!("expensive on both: {}: {figures}", case.name());
+            let verdict = if is_like { "on both" } else { "in another way than on kube-apiserver" };
+            println!("expensive {verdict}: {}: {figures}", case.name());
         }
         Ok(())
     }
