@@ -29,8 +29,9 @@ const BYTES_SLACK: u64 = 48 * 1024 * 1024;
 const CUT_OFF_WITHIN: Duration = Duration::from_secs(25);
 /// The time within which a put must complete, regardless of the number of silent connections.
 const PUT_WITHIN: Duration = Duration::from_secs(2);
-/// The number of file descriptors reserved for uses other than the silent connections.
-const FILES_RESERVED: u64 = 200;
+/// The number of file descriptors reserved for uses other than the silent connections. A member
+/// keeps up to 2,048 from its clients, and at its limit a put waits for a connection to close.
+const FILES_RESERVED: u64 = 2_200;
 
 /// The kinds of silent connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,10 +111,11 @@ pub async fn run(programs: &Programs, folder: &Path, connections: usize) -> Resu
     Ok(SilenceOutcome { passed, findings })
 }
 
-/// Caps the number of connections per port to fit this process's open file limit.
+/// Caps the number of connections per port to fit the open file limit, which the member inherits.
 fn cap_to_file_limit(wanted: usize) -> usize {
     let files = rig::raise_file_limit();
-    let each = usize::try_from(files.saturating_sub(FILES_RESERVED) / 2).unwrap_or(usize::MAX);
+    let reserved = FILES_RESERVED.min(files / 4 * 3);
+    let each = usize::try_from((files - reserved) / 2).unwrap_or(usize::MAX);
     if each < wanted {
         println!("silent: only {each} of each kind, since {files} files may be open");
     }
