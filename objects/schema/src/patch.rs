@@ -88,46 +88,38 @@ impl PatchError {
     }
 }
 
-/// A parsed patch. It can be applied repeatedly, to newer versions of an object, until a write
+/// A well-formed patch. It can be applied repeatedly, to newer versions of an object, until a write
 /// succeeds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Patch {
     form: PatchForm,
+    /// The patch is parsed for each attempt, because a tree can be forty times as large as its
+    /// text, and would otherwise stay in memory during the whole write.
+    text: Box<[u8]>,
     /// The field validation warnings about the patch itself: duplicate keys, and unknown fields in
     /// operations.
     pub warnings: Vec<String>,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum PatchForm {
-    Json(Vec<json::Operation>),
-    Merge(Value),
-    /// A strategic merge patch, kept as text. Merging consumes the parsed patch, and the text is
-    /// much smaller than a second tree.
-    Strategic(Box<[u8]>),
+    Json,
+    Merge,
+    Strategic,
 }
 
 impl Patch {
     /// Reads a JSON patch: `application/json-patch+json`.
     pub fn json(bytes: &[u8]) -> Result<Self, PatchError> {
-        let (value, duplicates) = read(bytes)?;
-        let mut warnings: Vec<_> = duplicates.iter().map(|d| format!("json patch {d}")).collect();
-        let operations = json::operations(value, &mut warnings)?;
-        if operations.len() > JSON_PATCH_OPERATIONS_MAX {
-            return Err(PatchError::too_large(&format!(
-                "The allowed maximum operations in a JSON patch is {JSON_PATCH_OPERATIONS_MAX}, \
-                 got {}",
-                operations.len()
-            )));
-        }
-        Ok(Self { form: PatchForm::Json(operations), warnings })
+        let (_, warnings) = read_operations(bytes)?;
+        Ok(Self { form: PatchForm::Json, text: bytes.into(), warnings })
     }
 
     /// Reads a merge patch: `application/merge-patch+json`.
     pub fn merge(bytes: &[u8]) -> Result<Self, PatchError> {
         let (value, warnings) = read(bytes)?;
         match value {
-            Value::Object(_) => Ok(Self { form: PatchForm::Merge(value), warnings }),
+            Value::Object(_) => Ok(Self { form: PatchForm::Merge, text: bytes.into(), warnings }),
             Value::Null => Err(PatchError::bad_request("Invalid JSON Patch")),
             other => Err(PatchError::bad_request(format!(
                 "error decoding patch: {}",
@@ -141,7 +133,7 @@ impl Patch {
         let (value, warnings) = read(bytes)?;
         match value {
             Value::Object(_) | Value::Null => {
-                Ok(Self { form: PatchForm::Strategic(bytes.into()), warnings })
+                Ok(Self { form: PatchForm::Strategic, text: bytes.into(), warnings })
             }
             other => Err(PatchError::bad_request(not_an_object(&other))),
         }
@@ -154,29 +146,23 @@ impl Patch {
         kind: TypeId,
         document: Value,
     ) -> Result<Value, PatchError> {
-        match &self.form {
-            PatchForm::Json(operations) => json::apply(document, operations),
-            PatchForm::Merge(patch) => Ok(merge::apply(document, patch)),
-            PatchForm::Strategic(text) => strategic::apply(schema, kind, document, read(text)?.0),
+        match self.form {
+            PatchForm::Json => json::apply(document, &read_operations(&self.text)?.0),
+            PatchForm::Merge => Ok(merge::apply(document, &read(&self.text)?.0)),
+            PatchForm::Strategic => strategic::apply(schema, kind, document, read(&self.text)?.0),
         }
     }
 }
 
 /// Applies a JSON patch, which is a list of operations.
 pub fn json_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
-    match Patch::json(patch)?.form {
-        PatchForm::Json(operations) => json::apply(document.clone(), &operations),
-        PatchForm::Merge(_) | PatchForm::Strategic(_) => Ok(document.clone()),
-    }
+    json::apply(document.clone(), &read_operations(patch)?.0)
 }
 
 /// Applies a merge patch: objects are merged, `null` removes a field, and any other value replaces
 /// the old value.
 pub fn merge_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
-    match Patch::merge(patch)?.form {
-        PatchForm::Merge(patch) => Ok(merge::apply(document.clone(), &patch)),
-        PatchForm::Json(_) | PatchForm::Strategic(_) => Ok(document.clone()),
-    }
+    Ok(merge::apply(document.clone(), &read(&Patch::merge(patch)?.text)?.0))
 }
 
 /// Applies a strategic merge patch to an object of the given type.
@@ -187,6 +173,20 @@ pub fn strategic(
     patch: &[u8],
 ) -> Result<Value, PatchError> {
     Patch::strategic(patch)?.apply(schema, kind, document.clone())
+}
+
+/// Returns the operations of a JSON patch, and the warnings about them.
+fn read_operations(bytes: &[u8]) -> Result<(Vec<json::Operation>, Vec<String>), PatchError> {
+    let (value, duplicates) = read(bytes)?;
+    let mut warnings: Vec<_> = duplicates.iter().map(|d| format!("json patch {d}")).collect();
+    let operations = json::operations(value, &mut warnings)?;
+    if operations.len() > JSON_PATCH_OPERATIONS_MAX {
+        return Err(PatchError::too_large(&format!(
+            "The allowed maximum operations in a JSON patch is {JSON_PATCH_OPERATIONS_MAX}, got {}",
+            operations.len()
+        )));
+    }
+    Ok((operations, warnings))
 }
 
 fn read(bytes: &[u8]) -> Result<(Value, Vec<String>), PatchError> {

@@ -105,15 +105,16 @@ impl Registry {
         let mut new = before.clone();
         let failed = |reason: &dyn std::fmt::Display| Status::unknown(reason.to_string());
         merge(layout, &mut new, patch).map_err(|reason| failed(&reason))?;
-        let mut fields = fields_of(layout, patch).map_err(|reason| failed(&reason))?;
-        if let Some(mask) = mask(resource, &author.subresource) {
-            fields.keep(mask);
-        }
         let owner = author.owner(true, &resource.facts.api_version());
-        let last = owners.get(&owner).cloned();
-        let time = last.as_ref().and_then(|last| last.time.clone());
-        owners.put(Ownership { owner: owner.clone(), fields, time });
-        if let Some(last) = last {
+        let ownership = |time| {
+            let mut fields = fields_of(layout, patch).map_err(|reason| failed(&reason))?;
+            if let Some(mask) = mask(resource, &author.subresource) {
+                fields.keep(mask);
+            }
+            Ok::<_, Status>(Ownership { owner: owner.clone(), fields, time })
+        };
+        if let Some(last) = owners.get(&owner).cloned() {
+            owners.put(ownership(last.time.clone())?);
             new = self
                 .prune_omitted_fields(resource, new, &owners, &last)
                 .map_err(|reason| failed(&reason))?;
@@ -126,15 +127,17 @@ impl Registry {
             return Err(ApplyFailure::Conflicts(conflicts));
         }
         owners.remove_changed_fields(Some(&owner), &comparisons);
-        if let Some(mut own) = owners.remove(&owner) {
-            remove_unowned(&mut own.fields);
-            // Compat: an apply that changes nothing does not update the timestamp.
-            if new != before {
-                own.time = Some(author.now.clone());
-            }
-            if !own.fields.is_empty() {
-                owners.put(own);
-            }
+        // Order: the changes and the applier's fields can each be as large as the object, so the
+        // fields of a new applier are collected only now.
+        drop(comparisons);
+        let mut own = owners.remove(&owner).map_or_else(|| ownership(None), Ok)?;
+        remove_unowned(&mut own.fields);
+        // Compat: an apply that changes nothing does not update the timestamp.
+        if new != before {
+            own.time = Some(author.now.clone());
+        }
+        if !own.fields.is_empty() {
+            owners.put(own);
         }
         let mut new = to_typed(resource, new)
             .map_err(|reason| failed(&conversion_error(resource, patch, &reason.to_string())))?;

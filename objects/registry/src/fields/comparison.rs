@@ -10,13 +10,12 @@ use std::sync::Arc;
 use api_storage::storage::Revision;
 use schema::apply::{Changes, UnnamedElement, changes, validation_error};
 use schema::{Value, typed};
-use serde_json::json;
 
 use super::mask;
 use super::owners::Owners;
+use crate::Registry;
 use crate::custom::ConversionError;
 use crate::served_resource::ServedResource;
-use crate::{Registry, object};
 
 /// The changes of one write in each relevant API version that is served.
 pub(super) struct Comparisons(Vec<(String, Arc<Changes>)>);
@@ -83,9 +82,7 @@ impl Registry {
     ) -> Result<Comparisons, ComparisonError> {
         let old = old
             .map_or_else(|| Cow::Owned(zero_value(resource)), |old| self.stored_as(resource, old));
-        let mut new = self.stored_as(resource, new);
-        fill_internal_annotation(resource, &mut new);
-        fill_default_labels(resource, &mut new);
+        let new = self.stored_as(resource, new);
         if resource.custom.is_some() && !resource.has_converter() {
             self.check_versions_of_owners(resource, owners, &new)?;
         }
@@ -182,29 +179,6 @@ impl Registry {
 pub(super) fn has_same_shape(one: &ServedResource, other: &ServedResource) -> bool {
     one.facts.version == other.facts.version
         || one.conversion.is_none() && other.conversion.is_none() && !one.has_converter()
-}
-
-/// Copies the template's labels to an object that has no labels, so that the writer owns the labels
-/// that defaulting will add.
-fn fill_default_labels(resource: &ServedResource, object: &mut Cow<'_, Value>) {
-    let labels = resource.rule.default_labels.and_then(|pointer| object.pointer(pointer));
-    if let Some(labels) = labels.filter(|_| object["metadata"]["labels"].is_null()).cloned() {
-        object::set(object.to_mut(), "labels", labels);
-    }
-}
-
-/// Adds the resource's internal annotation if it is missing. Compat: kube-apiserver's internal type
-/// has this annotation as a field, so the annotation appears in every version even if the client
-/// did not send it.
-fn fill_internal_annotation(resource: &ServedResource, object: &mut Cow<'_, Value>) {
-    let Some((name, zero)) = resource.rule.internal_annotation else { return };
-    if object["metadata"]["annotations"][name].is_null() {
-        let metadata = object::metadata_mut(object.to_mut());
-        let annotations = metadata.entry("annotations").or_insert_with(|| json!({}));
-        if let Value::Object(annotations) = annotations {
-            annotations.insert(name.to_owned(), zero.into());
-        }
-    }
 }
 
 /// Computes the changes between two states. If a subresource is given, the fields that a write

@@ -103,9 +103,13 @@ impl Registry {
         if owners.is_empty() && old.is_some() {
             return;
         }
+        let sent_metadata = fill_metadata(resource, new);
         let list = self
             .updated_managed_fields(resource, author, owners, old, new)
             .unwrap_or_else(|| known.clone());
+        if let Some(metadata) = sent_metadata {
+            new["metadata"] = metadata;
+        }
         object::set(new, "managedFields", list);
     }
 
@@ -136,6 +140,30 @@ impl Registry {
             }
         }
     }
+}
+
+/// Adds the metadata that the writer owns without having sent it. Returns the former metadata, if
+/// anything was added.
+fn fill_metadata(resource: &ServedResource, object: &mut Value) -> Option<Value> {
+    let metadata = &object["metadata"];
+    // Defaulting will copy the template's labels to an object that has no labels.
+    let labels = resource.rule.default_labels.and_then(|pointer| object.pointer(pointer));
+    let labels = labels.filter(|_| metadata["labels"].is_null()).cloned();
+    // Compat: kube-apiserver's internal type has this annotation as a field, so the annotation
+    // appears in every version even if the client did not send it.
+    let annotation = resource.rule.internal_annotation;
+    let annotation = annotation.filter(|(name, _)| metadata["annotations"][name].is_null());
+    let sent = (labels.is_some() || annotation.is_some()).then(|| metadata.clone())?;
+    if let Some(labels) = labels {
+        object::set(object, "labels", labels);
+    }
+    if let Some((name, zero)) = annotation {
+        let metadata = object::metadata_mut(object);
+        if let Value::Object(annotations) = metadata.entry("annotations").or_insert(json!({})) {
+            annotations.insert(name.to_owned(), zero.into());
+        }
+    }
+    Some(sent)
 }
 
 /// Returns the owners that a write starts from: the `managedFields` that the client sent if they
