@@ -167,6 +167,9 @@ async fn restore_addresses(registry: &Registry, cached: &Value) -> Result<(), St
         return Ok(());
     };
     for address in ServiceAddresses::of(&service.value).addresses {
+        if has_unreadable_allocation(registry, &address) {
+            continue;
+        }
         if claim(registry, &service.value, &address).await?
             || reclaim(registry, &service.value, &address).await?
         {

@@ -162,6 +162,25 @@ async fn many_unreadable_addresses_do_not_prevent_the_repair_of_a_later_one() {
 }
 
 #[tokio::test]
+async fn an_unreadable_address_does_not_prevent_the_repair_of_the_same_services_other_one() {
+    let storage = Arc::new(MemoryStorage::default());
+    let service = json!({
+        "apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "default", "name": "both"},
+        "spec": {
+            "clusterIP": "2001:db8::1", "clusterIPs": ["2001:db8::1", "192.0.2.1"],
+            "ipFamilies": ["IPv6", "IPv4"], "ipFamilyPolicy": "RequireDualStack",
+            "ports": [{"port": 80}],
+        },
+    });
+    let stored = service.to_string().into();
+    storage.create("/services/specs/default/both", stored, None).await.expect("written");
+    let damaged = Bytes::from("damaged");
+    storage.create("/ipaddresses/2001:db8::1", damaged, None).await.expect("written");
+    let server = TestServer::with_storage(storage, |_| {}).await;
+    assert_eq!(server.get("/apis/networking.k8s.io/v1/ipaddresses/192.0.2.1").await.code, 200);
+}
+
+#[tokio::test]
 async fn unreadable_flow_schemas_and_services_do_not_prevent_readiness() {
     let storage = Arc::new(MemoryStorage::default());
     for key in ["/flowschemas/probes", "/services/specs/default/web", "/ipaddresses/10.0.0.77"] {
