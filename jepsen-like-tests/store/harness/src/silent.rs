@@ -27,7 +27,7 @@ const BYTES_SLACK: u64 = 48 * 1024 * 1024;
 /// The time within which the server must close a silent connection. Its deadlines are 10 s, and the
 /// rest is margin for a loaded machine.
 const CUT_OFF_WITHIN: Duration = Duration::from_secs(25);
-/// The time within which a put must complete, regardless of the number of silent connections.
+/// The time within which a put must complete beside the silent connections.
 const PUT_WITHIN: Duration = Duration::from_secs(2);
 /// The number of file descriptors reserved for uses other than the silent connections. A member
 /// keeps up to 2,048 from its clients, and at its limit a put waits for a connection to close.
