@@ -3,6 +3,7 @@
 //! Invariant: new settings are saved only after the server was ready with them. A start removes the
 //! trial's file first, so the start after a failure or a crash has the earlier settings.
 
+use std::mem::ManuallyDrop;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use controllers::joining::ClusterApi;
 use serde::{Deserialize, Serialize};
 use system::signals;
 use tokio::io::AsyncWriteExt as _;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
 use super::record::list_voters;
@@ -112,14 +114,22 @@ pub(crate) fn take(folder: &ServerFolder) -> Result<Option<ReceivedSettings>> {
 pub(crate) fn supervise(context: &Arc<ServerContext>) -> Result<()> {
     let changing = Arc::clone(&context.settings.changing).try_lock_owned()?;
     let own = Arc::clone(context);
-    context.spawn(async move {
+    context.spawn(unlock_on_success(changing, async move {
         let ready = timeout(READY_TIMEOUT, wait_until_usable(&own)).await;
         ready.ok().context("the server was not ready within five minutes")??;
-        save_received(&own.local)?;
-        drop(changing);
-        Ok(())
-    });
+        save_received(&own.local)
+    }));
     Ok(())
+}
+
+/// Keeps the lock for good if the `trial` fails or is cancelled. The server still responds until it
+/// has stopped, and must not report settings as saved that it is about to give up.
+fn unlock_on_success(
+    changing: OwnedMutexGuard<()>,
+    trial: impl Future<Output = Result<()>>,
+) -> impl Future<Output = Result<()>> {
+    let changing = ManuallyDrop::new(changing);
+    async move { trial.await.map(|()| drop(ManuallyDrop::into_inner(changing))) }
 }
 
 /// Saves which received settings a start without a trial has replaced, once the server is ready.
@@ -173,4 +183,27 @@ pub(crate) fn revert(
 
 fn path_of(folder: &ServerFolder, name: &str) -> PathBuf {
     folder.pki().pki_folder().join(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    fn stays_locked_after(trial: impl Future<Output = Result<()>>) -> bool {
+        let changing = Arc::new(tokio::sync::Mutex::new(()));
+        let guard = Arc::clone(&changing).try_lock_owned().expect("a new lock");
+        drop(unlock_on_success(guard, trial).now_or_never());
+        changing.try_lock().is_err()
+    }
+
+    #[test]
+    fn server_does_not_look_settled_after_a_failed_or_cancelled_trial() {
+        assert!(stays_locked_after(ready(Err(anyhow::anyhow!("no Leases")))));
+        assert!(stays_locked_after(pending()));
+        assert!(!stays_locked_after(ready(Ok(()))));
+    }
 }
