@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use controllers::joining::ClusterApi;
+use futures::TryFutureExt as _;
 use serde::{Deserialize, Serialize};
 use system::signals;
 use tokio::io::AsyncWriteExt as _;
@@ -114,11 +115,13 @@ pub(crate) fn take(folder: &ServerFolder) -> Result<Option<ReceivedSettings>> {
 pub(crate) fn supervise(context: &Arc<ServerContext>) -> Result<()> {
     let changing = Arc::clone(&context.settings.changing).try_lock_owned()?;
     let own = Arc::clone(context);
-    context.spawn(unlock_on_success(changing, async move {
+    let trial = async move {
         let ready = timeout(READY_TIMEOUT, wait_until_usable(&own)).await;
         ready.ok().context("the server was not ready within five minutes")??;
         save_received(&own.local)
-    }));
+    };
+    // Order: the node learns of the restart before it stops, so it leaves its pods running.
+    context.spawn(unlock_on_success(changing, trial.inspect_err(|_| signals::mark_restarting())));
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # The pods that a restart leaves running work afterwards, or are stopped, even if their node does not start again.
 #
-#   restarts.sh [new_range] [waiting_worker] [disabled_node] [waiting_server]     by default, all of these
+#   restarts.sh [new_range] [waiting_worker] [failed_trial] [disabled_node] [waiting_server]     by default, all of these
 # shellcheck source=jepsen-like-tests/machines/cluster/node/pods.sh
 . "$(dirname "$0")/pods.sh"
 # shellcheck source=jepsen-like-tests/machines/cluster/servers.sh
@@ -30,6 +30,15 @@ check_waiting_worker() {
   holds_now "a worker that waits for its cluster keeps its pod" has_pod w
   stop_engram w
   PATIENCE=10 holds "a stop then leaves nothing behind" is_as_before w
+}
+
+check_failed_trial() {
+  local process
+  process=$(has_pod s)
+  holds_now "a server without Leases returns to its settings" prints 'serves no Leases' \
+    cluster_on s settings apply --yes --set apiserver-arg=runtime-config=coordination.k8s.io/v1=false
+  soon cluster_on s status
+  holds_now "its pod has kept running" prints "^$process$" has_pod s
 }
 
 check_disabled_node() {
@@ -67,5 +76,5 @@ for machine in s w; do
   web "web-$machine" "nodeName: $machine"
   soon reaches_pod $machine
 done
-[ $# != 0 ] || set -- new_range waiting_worker disabled_node waiting_server
+[ $# != 0 ] || set -- new_range waiting_worker failed_trial disabled_node waiting_server
 for check; do "check_$check"; done
