@@ -346,6 +346,15 @@ impl<'a> Player<'a> {
             match (method, response.status.as_u16()) {
                 (_, 500..) | ("GET", 429) => Err(body.to_string()),
                 ("POST" | "DELETE", 404 | 409) if may_be_done => Ok((200, body)),
+                // An earlier attempt may have taken the address of a Service. Unless it has stored
+                // the Service too, the API server must free the address before the timeout.
+                ("POST", 422) if may_be_done && body.to_string().contains("already allocated") => {
+                    let all = path.split('?').next().unwrap_or(path);
+                    let own = format!("{all}/{}", text(&body["details"]["name"]));
+                    let stored = self.client.send("GET", &own, &[], Bytes::new()).await;
+                    let is_stored = stored.is_ok_and(|it| it.status.is_success());
+                    if is_stored { Ok((200, body)) } else { Err(body.to_string()) }
+                }
                 (_, code) => Ok((code, body)),
             }
         })
