@@ -158,7 +158,10 @@ async fn finish(
     if sound.is_some_and(|it| it.consensus().removed().now_or_never().is_some()) {
         result = check_phase(&save_phase(&context.local.folder, ServerPhase::Removed)?);
     }
-    if result.as_ref().err().is_none_or(anyhow::Error::is::<NeedsOperator>) {
+    // No process follows a requested stop, even if an error came first.
+    if system::signals::is_stop_requested()
+        || result.as_ref().err().is_none_or(anyhow::Error::is::<NeedsOperator>)
+    {
         let flags = node.unwrap_or(HostFlags::for_address(context.local.state.server.address));
         stop_leftover_pods(&context.local.folder.0, flags).await;
     }

@@ -33,12 +33,20 @@ check_waiting_worker() {
 }
 
 check_failed_trial() {
-  local process
+  local process command change=(settings apply --yes --set apiserver-arg=runtime-config=coordination.k8s.io/v1=false)
   process=$(has_pod s)
-  holds_now "a server without Leases returns to its settings" prints 'serves no Leases' \
-    cluster_on s settings apply --yes --set apiserver-arg=runtime-config=coordination.k8s.io/v1=false
+  holds_now "a server without Leases returns to its settings" prints 'serves no Leases' cluster_on s "${change[@]}"
   soon cluster_on s status
   holds_now "its pod has kept running" prints "^$process$" has_pod s
+  : >s.log
+  cluster_on s "${change[@]}" --set apiserver-arg=shutdown-delay-duration=10s >/dev/null 2>&1 &
+  command=$!
+  soon grep -a 'serves no Leases' s.log
+  stop_engram s || true # The server exits with the error of its trial.
+  PATIENCE=10 holds "a stop during that return leaves nothing behind" is_as_before s
+  start_engram s
+  wait $command || true
+  soon has_pod s
 }
 
 check_disabled_node() {
