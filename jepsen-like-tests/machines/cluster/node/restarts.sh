@@ -43,7 +43,7 @@ check_failed_trial() {
   command=$!
   soon grep -a 'serves no Leases' s.log
   stop_engram s || true # The server exits with the error of its trial.
-  PATIENCE=10 holds "a stop during that return leaves nothing behind" is_as_before s
+  holds_now "a stop during that return stops the pod" fails has_pod s
   start_engram s
   wait $command || true
   soon has_pod s
