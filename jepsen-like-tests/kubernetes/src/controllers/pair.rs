@@ -148,7 +148,9 @@ impl ClusterPair<'_> {
     }
 
     fn players<'a>(&'a self, script: &'a Script, timeout: Duration) -> [Player<'a>; 2] {
-        [0, 1].map(|at| Player::new(&self.sides[at].client, &self.mirrors[at], script, timeout))
+        [(0, false), (1, self.flags.faults)].map(|(at, has_faults)| {
+            Player::new(&self.sides[at].client, &self.mirrors[at], script, timeout, has_faults)
+        })
     }
 
     async fn warm_up(&self, are_alone: bool) -> Result<()> {

@@ -27,6 +27,8 @@ pub(super) struct Player<'a> {
     pub(super) script: &'a Script,
     pub(super) timeout: Duration,
     client: Client,
+    /// Whether faults are injected into this cluster.
+    has_faults: bool,
     /// The UIDs of the objects that existed outside the scenario's namespace before it began.
     earlier: BTreeSet<String>,
 }
@@ -37,11 +39,12 @@ impl<'a> Player<'a> {
         mirror: &'a ClusterMirror,
         script: &'a Script,
         timeout: Duration,
+        has_faults: bool,
     ) -> Self {
         let namespaces = mirror.namespaces();
         let outside = ["", "default"].iter().filter_map(|name| namespaces.get(*name));
         let earlier = outside.flat_map(|it| it.history.values().flatten()).cloned().collect();
-        Self { mirror, script, timeout, client: client.another(), earlier }
+        Self { mirror, script, timeout, client: client.another(), has_faults, earlier }
     }
 
     /// Creates the scenario's namespace and waits until the controllers have seen it.
@@ -343,12 +346,13 @@ impl<'a> Player<'a> {
             let response = self.client.send(method, path, &headers, body).await;
             let response = response.map_err(|error| format!("{error:#}"))?;
             let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+            let may_be_cut = may_be_done && self.has_faults;
             match (method, response.status.as_u16()) {
                 (_, 500..) | ("GET", 429) => Err(body.to_string()),
                 ("POST" | "DELETE", 404 | 409) if may_be_done => Ok((200, body)),
                 // An earlier attempt may have taken the address of a Service. Unless it has stored
                 // the Service too, the API server must free the address before the timeout.
-                ("POST", 422) if may_be_done && body.to_string().contains("already allocated") => {
+                ("POST", 422) if may_be_cut && body.to_string().contains("already allocated") => {
                     let all = path.split('?').next().unwrap_or(path);
                     let own = format!("{all}/{}", text(&body["details"]["name"]));
                     let stored = self.client.send("GET", &own, &[], Bytes::new()).await;
