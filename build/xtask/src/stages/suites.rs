@@ -210,7 +210,7 @@ pub(crate) const SUITES: &[Suite] = &[
         .sample("controllers --sample")
         .in_release_with("controllers"),
     // The timeout is long because an IP address that a fault leaves without its Service is freed
-    // only after 90 s.
+    // only after 90 s, and a budget forgets an interrupted eviction only after 120 s.
     kubernetes("controllers with faults", 30, "controllers --faults --random 40 --timeout 150"),
     kubernetes("histories", 20, "histories --rounds 10")
         .needs("")

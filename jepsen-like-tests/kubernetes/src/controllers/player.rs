@@ -334,7 +334,7 @@ impl<'a> Player<'a> {
         media: &str,
         body: &str,
     ) -> Result<(u16, Value)> {
-        let mut is_repeated = false;
+        let (mut is_repeated, mut is_charged) = (false, false);
         pause::until(path, self.timeout, async || {
             let may_be_done = std::mem::replace(&mut is_repeated, true);
             let headers = [
@@ -359,10 +359,28 @@ impl<'a> Player<'a> {
                     let is_stored = stored.is_ok_and(|it| it.status.is_success());
                     if is_stored { Ok((200, body)) } else { Err(body.to_string()) }
                 }
+                // An earlier attempt may have used up the budget without deleting the pod. The
+                // controller must then return that charge before the timeout.
+                ("POST", 429) if may_be_cut => {
+                    is_charged = is_charged || self.is_eviction_charged(path).await?;
+                    if is_charged { Err(body.to_string()) } else { Ok((429, body)) }
+                }
                 (_, code) => Ok((code, body)),
             }
         })
         .await
+    }
+
+    /// Returns whether `path` is the eviction of a pod that a budget counts as disrupted.
+    async fn is_eviction_charged(&self, path: &str) -> Result<bool, String> {
+        let parts = Vec::from_iter(path.split('/'));
+        let [.., namespace, "pods", pod, "eviction"] = parts[..] else { return Ok(false) };
+        let path = format!("/apis/policy/v1/namespaces/{namespace}/poddisruptionbudgets");
+        let response = self.client.send("GET", &path, &[], Bytes::new()).await;
+        let response = response.map_err(|error| format!("{error:#}"))?;
+        let list: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let budgets = list["items"].as_array().ok_or_else(|| list.to_string())?;
+        Ok(budgets.iter().any(|it| !it["status"]["disruptedPods"][pod].is_null()))
     }
 }
 
