@@ -24,6 +24,7 @@ use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use services::etcdserverpb::watch_client::WatchClient;
 use services::v3electionpb::election_client::ElectionClient;
 use services::v3lockpb::lock_client::LockClient;
+use store::Response;
 use store::engine::MemoryEngines;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -194,7 +195,7 @@ pub(crate) async fn cluster_with_clock(clock: &Arc<SteppedClock>, size: usize) -
     serve_when_ready(started).await
 }
 
-/// While this is locked, a member stores its next batch but does not publish it.
+/// While this is locked, a member stores the next batch from a client but does not publish it.
 pub(crate) type PublishGate = Arc<tokio::sync::Mutex<()>>;
 
 /// Starts one member on each of these logs, whose calls may block.
@@ -226,7 +227,14 @@ struct GatedPublisher(Arc<dyn raft::Publisher>, PublishGate);
 
 impl raft::Publisher for GatedPublisher {
     fn publish(&self, batch: &store::AppliedBatch) {
-        drop(self.1.blocking_lock());
+        // Members propose entries of their own at any time, such as a raise of the state machine
+        // version. If the gate held one, the entry that the test waits for would never be stored.
+        let is_from_client = |outcome: &store::Outcome| {
+            matches!(outcome.result, Ok(Response::Put(_) | Response::Txn(_) | Response::Auth(_)))
+        };
+        if batch.outcomes.iter().any(is_from_client) {
+            drop(self.1.blocking_lock());
+        }
         self.0.publish(batch);
     }
 
