@@ -6,9 +6,9 @@
 //! (`status`), which counts each pod exactly once.
 //!
 //! Invariants: the controller makes no decision until it has observed its own writes to the Job,
-//! and creates or deletes no pods until it has observed its own creations and deletions. A pod's
-//! finalizer is removed only after the status that records the pod is written. A finished Job is
-//! never modified again.
+//! and creates or deletes no pods until it has observed its own creations and deletions. A counted
+//! pod's finalizer is removed only after the status that records the pod is written. A finished Job
+//! is never modified again.
 //!
 //! Compat: labels, annotations, the finalizer and the status match kube-controller-manager, so
 //! either controller can continue a Job that the other started.
@@ -159,11 +159,20 @@ impl Jobs {
         // the finalizer again would trigger the next attempt at once, without a backoff.
         let allowed = if spec.suspend == Some(true) { 0 } else { spec.parallelism.unwrap_or(1) };
         let active = view::to_count(pods.iter().filter(|pod| pods::is_active(pod)).count());
-        if is_current && !is_being_deleted(job.meta()) && active <= allowed {
+        let untracked = |pod: &Pod| pods::is_active(pod) && !has_finalizer(pod);
+        let succeeds = |pods: &[Arc<Pod>]| {
+            let view = JobView::new(&job, spec, pods, &self.memory.released(&job, pods));
+            outcome::decide(&view, self.clock.now()).is_some_and(|end| end.succeeded)
+        };
+        let needs_finalizers = is_current
+            && !is_being_deleted(job.meta())
+            && active <= allowed
+            && pods.iter().any(|pod| untracked(pod))
+            && !succeeds(&pods);
+        if needs_finalizers {
             // Add the finalizer to active pods that lack it: an older release created them, or they
             // lost the finalizer before they were deleted.
-            let untracked = |pod: &&mut Arc<Pod>| pods::is_active(pod) && !has_finalizer(pod);
-            for pod in pods.iter_mut().filter(untracked) {
+            for pod in pods.iter_mut().filter(|pod| untracked(pod)) {
                 *pod = Arc::new(add_finalizer(client, pod).await?);
             }
         }
@@ -184,7 +193,8 @@ impl Jobs {
         let changes = plan::next(&view, end.as_ref(), is_current, streak, now);
         let requeue_after =
             if is_current { changes.requeue_after } else { Some(EXPECTATIONS_RECHECK) };
-        let acted = self.apply_pod_changes(key, &mut view, changes, end.is_some()).await;
+        let fails = end.as_ref().is_some_and(|end| !end.succeeded);
+        let acted = self.apply_pod_changes(key, &mut view, changes, fails).await;
         let mut progress = JobProgress { end, is_current, ..JobProgress::default() };
         match &acted {
             Ok((created, deleted)) => {
@@ -209,13 +219,14 @@ impl Jobs {
         key: &ObjectKey,
         view: &mut JobView<'_>,
         changes: PodChanges,
-        ends: bool,
+        fails: bool,
     ) -> Result<(usize, Vec<Arc<Pod>>), Error> {
         let (job, delete) = (view.job, changes.delete);
         if !delete.is_empty() {
-            // Surplus pods are not counted in the status, so remove their finalizers first. The
-            // pods of a finishing Job are counted.
-            if !ends {
+            // Order: surplus pods, which include those of a succeeding Job, lose their finalizer
+            // first. If the status is then not written, the next attempt cannot count them as
+            // failed. The pods of a failing Job are counted.
+            if !fails {
                 self.release(job, &delete).await?;
                 view.untrack(&delete);
             }
