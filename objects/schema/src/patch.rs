@@ -147,8 +147,8 @@ impl Patch {
         document: Value,
     ) -> Result<Value, PatchError> {
         match self.form {
-            PatchForm::Json => json::apply(document, &read_operations(&self.text)?.0),
-            PatchForm::Merge => Ok(merge::apply(document, &read(&self.text)?.0)),
+            PatchForm::Json => json::apply(document, read_operations(&self.text)?.0),
+            PatchForm::Merge => Ok(merge::apply(document, read(&self.text)?.0)),
             PatchForm::Strategic => strategic::apply(schema, kind, document, read(&self.text)?.0),
         }
     }
@@ -156,13 +156,13 @@ impl Patch {
 
 /// Applies a JSON patch, which is a list of operations.
 pub fn json_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
-    json::apply(document.clone(), &read_operations(patch)?.0)
+    json::apply(document.clone(), read_operations(patch)?.0)
 }
 
 /// Applies a merge patch: objects are merged, `null` removes a field, and any other value replaces
 /// the old value.
 pub fn merge_patch(document: &Value, patch: &[u8]) -> Result<Value, PatchError> {
-    Ok(merge::apply(document.clone(), &read(&Patch::merge(patch)?.text)?.0))
+    Ok(merge::apply(document.clone(), read(&Patch::merge(patch)?.text)?.0))
 }
 
 /// Applies a strategic merge patch to an object of the given type.
@@ -203,4 +203,52 @@ fn not_an_object(value: &Value) -> String {
         "json: cannot unmarshal {} into Go value of type map[string]interface {{}}",
         type_name(value)
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn endpoints() -> (&'static Schema, TypeId) {
+        let schema = Schema::builtin();
+        (schema, schema.kind("", "v1", "Endpoints").expect("a built-in kind"))
+    }
+
+    fn long_list() -> Value {
+        json!(vec![json!({"port": 1}); 1000])
+    }
+
+    #[test]
+    fn every_form_of_patch_moves_a_long_list_instead_of_copying_it() {
+        let (schema, kind) = endpoints();
+        let address = |list: &Value| list.as_array().expect("a list").as_ptr();
+        for document in [json!({}), json!({"subsets": []})] {
+            for form in [PatchForm::Json, PatchForm::Merge, PatchForm::Strategic] {
+                let mut patch = json!({"subsets": [{"ports": long_list()}]});
+                let sent = address(&patch["subsets"][0]["ports"]);
+                let patched = match form {
+                    PatchForm::Json => {
+                        let mut add = json!([{"op": "add", "path": "/subsets"}]);
+                        add[0]["value"] = patch["subsets"].take();
+                        let operations = json::operations(add, &mut Vec::new());
+                        json::apply(document.clone(), operations.expect("operations"))
+                    }
+                    PatchForm::Merge => Ok(merge::apply(document.clone(), patch)),
+                    PatchForm::Strategic => strategic::apply(schema, kind, document.clone(), patch),
+                };
+                let ports = &patched.expect("a valid patch")["subsets"][0]["ports"];
+                assert_eq!((ports, address(ports)), (&long_list(), sent), "{form:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn an_error_quotes_a_long_list_that_was_moved_out_of_the_patch() {
+        let (schema, kind) = endpoints();
+        let patch = json!({"subsets": [{"addresses": 1, "ports": long_list()}]});
+        let error = strategic::apply(schema, kind, json!({}), patch.clone()).expect_err("no list");
+        assert_eq!(error.class, PatchErrorClass::Invalid { value: go_text(&patch) });
+    }
 }

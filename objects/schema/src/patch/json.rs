@@ -101,7 +101,7 @@ fn undecodable(value: &Value, target: &str) -> PatchError {
 }
 
 /// Applies the operations in order.
-pub(super) fn apply(mut document: Value, operations: &[Operation]) -> Result<Value, PatchError> {
+pub(super) fn apply(mut document: Value, operations: Vec<Operation>) -> Result<Value, PatchError> {
     let mut cost = PatchCost::default();
     for operation in operations {
         apply_operation(&mut document, operation, &mut cost).map_err(|error| {
@@ -135,7 +135,7 @@ impl PatchCost {
 
 fn apply_operation(
     document: &mut Value,
-    operation: &Operation,
+    operation: Operation,
     cost: &mut PatchCost,
 ) -> Result<(), OperationError> {
     let op = operation.op.as_deref().unwrap_or("unknown");
@@ -148,7 +148,7 @@ fn apply_operation(
             check_depth(path, &operation.value)?;
             let parent =
                 find_parent(document, path).ok_or_else(|| missing(NO_PATH, &format!("\"{path}\"")));
-            parent?.add(operation.value.clone(), cost).map_err(|error| error.at("add", path))
+            parent?.add(operation.value, cost).map_err(|error| error.at("add", path))
         }
         "remove" => {
             let path = path()?;
@@ -156,7 +156,7 @@ fn apply_operation(
                 find_parent(document, path).ok_or_else(|| missing(NO_PATH, &format!("\"{path}\"")));
             parent?.take(cost).map(drop).map_err(|error| error.at("remove", path))
         }
-        "replace" => replace(document, path()?, operation.value.clone()),
+        "replace" => replace(document, path()?, operation.value),
         "test" => test(document, path()?, &operation.value),
         "move" => {
             let (from, path) = (from()?, path()?);

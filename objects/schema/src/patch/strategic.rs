@@ -11,6 +11,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::Map;
 
 use super::go_text::go_type;
+use super::merge::discard_nulls;
 use super::order::{ElementIdentity, order_elements};
 use super::strategic_errors::{
     bad_directive, expected, kind_name, no_field, no_merge_key, unknown_field,
@@ -29,6 +30,9 @@ const DELETE_FROM_PRIMITIVE_LIST: &str = "$deleteFromPrimitiveList";
 /// once. Each merge copies the lists inside the element, so repeating a merge key has quadratic
 /// cost.
 const MERGED_AGAIN_BYTES_MAX: usize = 64 << 20;
+
+/// The length of the longest list that is copied out of the patch instead of being moved.
+const COPIED_ELEMENTS_MAX: usize = 100;
 
 type JsonObject = Map<String, Value>;
 
@@ -81,7 +85,7 @@ impl<'a> Merger<'a> {
             return match directive.as_str() {
                 Some("replace") => {
                     patch.remove(DIRECTIVE);
-                    Ok(patch.clone())
+                    Ok(take_members(patch))
                 }
                 Some("delete") => Ok(JsonObject::new()),
                 _ => Err(bad_directive(directive, patch)),
@@ -126,19 +130,20 @@ impl<'a> Merger<'a> {
             (Value::Object(old), Value::Object(patch)) => {
                 let field_strategy = self.field_strategy(shape, name)?;
                 let merged = match field_strategy.strategy {
-                    PatchStrategy::Replace => patch.clone(),
+                    PatchStrategy::Replace => take_members(patch),
                     _ => self.merge_map(old, patch, field_strategy.shape)?,
                 };
                 original.insert(name.to_owned(), Value::Object(merged));
             }
-            (Value::Array(old), Value::Array(patch)) => {
+            (Value::Array(old), value) => {
                 let field_strategy = self.list_field_strategy(shape, name)?;
-                let merged = match (deletes, field_strategy.strategy.merges()) {
-                    (true, _) => self.merge_list(old, patch, &field_strategy, true)?,
-                    (false, true) => self.merge_list(old, patch, &field_strategy, false)?,
-                    (false, false) => patch.clone(),
+                let merged = match value {
+                    Value::Array(patch) if deletes || field_strategy.strategy.merges() => {
+                        Value::Array(self.merge_list(old, patch, &field_strategy, deletes)?)
+                    }
+                    list => take_part(list),
                 };
-                original.insert(name.to_owned(), Value::Array(merged));
+                original.insert(name.to_owned(), merged);
             }
             (_, value) => set(original, name, value),
         }
@@ -216,7 +221,7 @@ impl<'a> Merger<'a> {
                 }
                 None => {
                     positions.insert(key.clone(), merged.len());
-                    merged.push(Value::clone(element));
+                    merged.push(take_part(element));
                 }
             }
         }
@@ -327,47 +332,51 @@ impl<'a> Merger<'a> {
     }
 }
 
+/// Returns a part of the patch for use in the result. Long lists are moved, because a copy can be
+/// forty times as large as their text. The patch keeps that text, for errors that quote it.
+fn take_part(part: &mut Value) -> Value {
+    match part {
+        Value::Object(object) => Value::Object(take_members(object)),
+        Value::Array(items) if items.len() <= COPIED_ELEMENTS_MAX => {
+            items.iter_mut().map(take_part).collect()
+        }
+        Value::Array(_) => {
+            let text = Value::String(go_text(part));
+            std::mem::replace(part, text)
+        }
+        scalar => scalar.clone(),
+    }
+}
+
+fn take_members(object: &mut JsonObject) -> JsonObject {
+    object.iter_mut().map(|(name, value)| (name.clone(), take_part(value))).collect()
+}
+
 /// Sets a member to the patch's value, or removes the member if that value is a `$patch` directive.
-fn set(original: &mut JsonObject, name: &str, value: &Value) {
-    match strip_directives(value) {
-        Some(value) => {
-            original.insert(name.to_owned(), value);
-        }
-        None => {
-            original.remove(name);
-        }
+fn set(original: &mut JsonObject, name: &str, value: &mut Value) {
+    let mut value = take_part(value);
+    if strip_directives(&mut value) {
+        original.insert(name.to_owned(), value);
+    } else {
+        original.remove(name);
     }
 }
 
-/// Returns a patch value with all objects that contain a `$patch` directive left out.
-fn strip_directives(value: &Value) -> Option<Value> {
+/// Removes all objects that contain a `$patch` directive from a value. Returns whether the value
+/// itself stays.
+fn strip_directives(value: &mut Value) -> bool {
     match value {
-        Value::Object(object) if object.contains_key(DIRECTIVE) => None,
-        Value::Object(object) => Some(Value::Object(
-            object
-                .iter()
-                .filter_map(|(name, v)| Some((name.clone(), strip_directives(v)?)))
-                .collect(),
-        )),
-        Value::Array(items) => Some(items.iter().filter_map(strip_directives).collect()),
-        scalar => Some(scalar.clone()),
-    }
-}
-
-fn without_directives(list: Vec<Value>) -> Vec<Value> {
-    list.iter().filter_map(strip_directives).collect()
-}
-
-/// Removes null members from objects at any depth. Null list elements are kept.
-fn discard_nulls(value: &mut Value) {
-    match value {
-        Value::Object(object) => {
-            object.retain(|_, value| !value.is_null());
-            object.values_mut().for_each(discard_nulls);
-        }
-        Value::Array(items) => items.iter_mut().for_each(discard_nulls),
+        Value::Object(object) if object.contains_key(DIRECTIVE) => return false,
+        Value::Object(object) => object.retain(|_, member| strip_directives(member)),
+        Value::Array(items) => items.retain_mut(strip_directives),
         _ => {}
     }
+    true
+}
+
+fn without_directives(mut list: Vec<Value>) -> Vec<Value> {
+    list.retain_mut(strip_directives);
+    list
 }
 
 /// Removes the members that `$retainKeys` does not list.
@@ -421,7 +430,7 @@ fn apply_element_directives<'a>(
         }
     }
     if replaces {
-        return Ok((plain.into_iter().map(|element| element.clone()).collect(), Vec::new()));
+        return Ok((plain.into_iter().map(take_part).collect(), Vec::new()));
     }
     let stays = |element: &Value| !element.get(merge_key).is_some_and(|key| deleted.contains(key));
     Ok((original.into_iter().filter(stays).collect(), plain))
