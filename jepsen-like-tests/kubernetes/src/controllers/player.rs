@@ -66,8 +66,11 @@ impl<'a> Player<'a> {
             ScriptStep::Node { name, body } => {
                 let mut node = self.body(body).await?;
                 node["metadata"]["annotations"]["engram.dev/simulated"] = "added".into();
+                // Without a condition, kube-controller-manager applies the last heartbeat of an
+                // earlier node with this name, and may mark the new node as lost.
+                node["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
                 self.create("node", name, node).await?;
-                let ready = "status.conditions[Ready].status=True";
+                let ready = "status.conditions[Ready].reason=KubeletReady";
                 let untainted = "!spec.taints[node.kubernetes.io/not-ready]";
                 self.wait(&Expectation::parse(&format!("node {name} {ready} {untainted}"))?).await
             }

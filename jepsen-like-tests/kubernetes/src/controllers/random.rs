@@ -174,13 +174,13 @@ impl ScenarioBuilder {
     }
 
     fn fill_quota(&mut self) -> &'static str {
-        let (before, most) = (self.replicas, self.replicas + 1);
-        self.add(format!("create quota few {{spec: {{hard: {{pods: '{most}'}}}}}}"));
-        self.add(format!("wait quota few status.used.pods={before}"));
-        // Order: fill the quota first. If two pods were created at once, either could get the last
-        // slot.
+        let most = self.replicas + 1;
+        // Order: create the pods before the quota. kube-controller-manager could otherwise undo the
+        // charge for a pod that its cache does not show yet, which would admit one pod too many.
         self.set_replicas(most);
         self.settle();
+        self.add(format!("create quota few {{spec: {{hard: {{pods: '{most}'}}}}}}"));
+        self.add(format!("wait quota few status.used.pods={most}"));
         self.set_replicas(most + 1);
         self.add(format!("wait {most} pod app=web {READY}\nevent FailedCreate exceeded quota"));
         self.touch_pods();
