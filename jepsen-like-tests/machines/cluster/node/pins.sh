@@ -17,7 +17,8 @@ check_dns() {
   soon prints '^web-a$' answers web-a web
   pod client 'trap exit TERM; while sleep .1; do timeout 5 wget -qO- web.default.svc.cluster.local. || echo lost; done >>/out/calls.log 2>&1' \
     "volumes: [{name: out, hostPath: {path: $SANDBOX/out}}]" 'volumeMounts: [{name: out, mountPath: /out}]'
-  soon count_calls
+  # These calls take over 10 s. A kubelet that starts marks a younger container as not ready until it has probed it.
+  soon has_calls 100
   stop_engram s QUIT
   soon has_calls $(($(count_calls) + 20))
   start_engram s
