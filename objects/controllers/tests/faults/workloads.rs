@@ -17,6 +17,7 @@ const REPLICA_SETS: &str = "/apis/apps/v1/namespaces/n/replicasets";
 const CREATE_POD: &str = "POST /api/v1/namespaces/n/pods";
 const PATCH_POD: &str = "PATCH /api/v1/namespaces/n/pods/p";
 const DELETE_POD: &str = "DELETE /api/v1/namespaces/n/pods/p";
+const TRACKING: &str = "batch.kubernetes.io/job-tracking";
 const WRITE_JOB: &str = "PUT /apis/batch/v1/namespaces/n/jobs/owner/status";
 
 fn owner() -> Value {
@@ -37,7 +38,7 @@ fn start(pods: Value) -> ScriptedServer {
 
 fn succeeded_pod() -> Value {
     let mut pod = dependent("p", "batch/v1", "Job");
-    pod["metadata"]["finalizers"] = json!(["batch.kubernetes.io/job-tracking"]);
+    pod["metadata"]["finalizers"] = json!([TRACKING]);
     pod["status"] = json!({"phase": "Succeeded"});
     pod
 }
@@ -70,39 +71,56 @@ async fn a_pod_keeps_its_finalizer_while_admission_denies_the_status_of_its_job(
 }
 
 /// Starts a Job whose success policy is met while its pod `p` still runs.
-fn start_with_met_success_policy(finalizers: Value) -> ScriptedServer {
+fn start_with_met_success_policy() -> ScriptedServer {
     let indexed = |pod: Value, index: &str| {
         let index = json!({"batch.kubernetes.io/job-completion-index": index});
         with_metadata(pod, "annotations", index)
     };
     let succeeded = with_metadata(with_metadata(succeeded_pod(), "name", "q"), "uid", "q");
-    let running = with_metadata(dependent("p", "batch/v1", "Job"), "finalizers", finalizers);
+    let running = with_metadata(dependent("p", "batch/v1", "Job"), "finalizers", json!([TRACKING]));
     let server = start(json!([indexed(succeeded, "0"), indexed(running, "1")]));
     let mut job = owner();
     job["spec"] = json!({"selector": job["spec"]["selector"], "template": {},
         "completionMode": "Indexed", "completions": 2, "parallelism": 2,
         "successPolicy": {"rules": [{"succeededCount": 1}]}});
+    server.on(WRITE_JOB, &[with_metadata(owner(), "resourceVersion", "2")]);
     server.cache::<Job>(json!([job]));
     server
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_succeeding_job_deletes_no_pod_that_a_restarted_controller_would_count_as_failed() {
-    let server = start_with_met_success_policy(json!(["batch.kubernetes.io/job-tracking"]));
-    server.on(PATCH_POD, &[failure(500)]);
+/// Shows the last status that the controller has written in its cache.
+async fn cache_status(server: &ScriptedServer) {
+    let written = server.sent(WRITE_JOB).pop().expect("a status");
+    assert_eq!(written["status"]["conditions"][0]["type"], "SuccessCriteriaMet");
+    server.cache::<Job>(json!([with_metadata(written, "resourceVersion", "2")]));
     server.run_for(5).await;
-    assert!(server.sent(DELETE_POD).is_empty(), "the pod still has its finalizer");
-    server.on(PATCH_POD, &[object("p", json!({}))]);
-    server.run_for(60).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_deletes_its_remaining_pods_only_after_its_success_is_stored() {
+    let server = start_with_met_success_policy();
+    server.on(WRITE_JOB, &[failure(500)]);
+    server.run_for(5).await;
+    assert!(server.sent(WRITE_JOB).len() > 1 && server.sent(DELETE_POD).is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_succeeds_and_deletes_a_pod_whose_finalizer_it_cannot_remove() {
+    let server = start_with_met_success_policy();
+    server.on(PATCH_POD, &[failure(403)]);
+    server.run_for(5).await;
+    cache_status(&server).await;
     assert!(!server.sent(DELETE_POD).is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_succeeding_job_does_not_give_the_finalizer_back_to_a_pod_that_it_failed_to_delete() {
-    let server = start_with_met_success_policy(json!([]));
-    server.on(PATCH_POD, &[object("p", json!({}))]);
+async fn a_job_that_succeeds_does_not_give_the_finalizer_back_to_a_pod_that_it_cannot_delete() {
+    let server = start_with_met_success_policy();
     server.on(DELETE_POD, &[failure(403)]);
     server.run_for(5).await;
+    cache_status(&server).await;
+    server.cache::<Pod>(json!([dependent("p", "batch/v1", "Job")]));
+    server.run_for(60).await;
     assert!(!server.sent(DELETE_POD).is_empty());
     assert!(server.sent(PATCH_POD).iter().all(|it| it["metadata"]["finalizers"].is_null()));
 }

@@ -6,9 +6,9 @@
 //! (`status`), which counts each pod exactly once.
 //!
 //! Invariants: the controller makes no decision until it has observed its own writes to the Job,
-//! and creates or deletes no pods until it has observed its own creations and deletions. A counted
-//! pod's finalizer is removed only after the status that records the pod is written. A finished Job
-//! is never modified again.
+//! and creates or deletes no pods until it has observed its own creations and deletions. A pod's
+//! finalizer is removed only after the status that records the pod is written. A finished Job is
+//! never modified again.
 //!
 //! Compat: labels, annotations, the finalizer and the status match kube-controller-manager, so
 //! either controller can continue a Job that the other started.
@@ -54,7 +54,7 @@ use finalizers::{Precondition, add_finalizer, remove_finalizer};
 use memory::JobMemory;
 use orphans::Orphans;
 use plan::PodChanges;
-use status::{JobProgress, has_ended};
+use status::{JobProgress, has_ended, has_met_success_criteria};
 use view::{JobView, has_finalizer};
 
 pub(super) use status::terminal_condition;
@@ -157,22 +157,14 @@ impl Jobs {
         let mut pods = claim_tracked(client, &*job, selector, &self.pods, finalizer).await?;
         // Surplus pods lose their finalizer before they are deleted. If a deletion fails, adding
         // the finalizer again would trigger the next attempt at once, without a backoff.
-        let allowed = if spec.suspend == Some(true) { 0 } else { spec.parallelism.unwrap_or(1) };
+        let runs_no_pods = spec.suspend == Some(true) || has_met_success_criteria(&job);
+        let allowed = if runs_no_pods { 0 } else { spec.parallelism.unwrap_or(1) };
         let active = view::to_count(pods.iter().filter(|pod| pods::is_active(pod)).count());
-        let untracked = |pod: &Pod| pods::is_active(pod) && !has_finalizer(pod);
-        let succeeds = |pods: &[Arc<Pod>]| {
-            let view = JobView::new(&job, spec, pods, &self.memory.released(&job, pods));
-            outcome::decide(&view, self.clock.now()).is_some_and(|end| end.succeeded)
-        };
-        let needs_finalizers = is_current
-            && !is_being_deleted(job.meta())
-            && active <= allowed
-            && pods.iter().any(|pod| untracked(pod))
-            && !succeeds(&pods);
-        if needs_finalizers {
+        if is_current && !is_being_deleted(job.meta()) && active <= allowed {
             // Add the finalizer to active pods that lack it: an older release created them, or they
             // lost the finalizer before they were deleted.
-            for pod in pods.iter_mut().filter(|pod| untracked(pod)) {
+            let untracked = |pod: &&mut Arc<Pod>| pods::is_active(pod) && !has_finalizer(pod);
+            for pod in pods.iter_mut().filter(untracked) {
                 *pod = Arc::new(add_finalizer(client, pod).await?);
             }
         }
@@ -193,8 +185,7 @@ impl Jobs {
         let changes = plan::next(&view, end.as_ref(), is_current, streak, now);
         let requeue_after =
             if is_current { changes.requeue_after } else { Some(EXPECTATIONS_RECHECK) };
-        let fails = end.as_ref().is_some_and(|end| !end.succeeded);
-        let acted = self.apply_pod_changes(key, &mut view, changes, fails).await;
+        let acted = self.apply_pod_changes(key, &mut view, changes, end.is_some()).await;
         let mut progress = JobProgress { end, is_current, ..JobProgress::default() };
         match &acted {
             Ok((created, deleted)) => {
@@ -219,14 +210,13 @@ impl Jobs {
         key: &ObjectKey,
         view: &mut JobView<'_>,
         changes: PodChanges,
-        fails: bool,
+        ends: bool,
     ) -> Result<(usize, Vec<Arc<Pod>>), Error> {
         let (job, delete) = (view.job, changes.delete);
         if !delete.is_empty() {
-            // Order: surplus pods, which include those of a succeeding Job, lose their finalizer
-            // first. If the status is then not written, the next attempt cannot count them as
-            // failed. The pods of a failing Job are counted.
-            if !fails {
+            // Surplus pods are not counted in the status, so remove their finalizers first. The
+            // pods of a finishing Job are counted.
+            if !ends {
                 self.release(job, &delete).await?;
                 view.untrack(&delete);
             }

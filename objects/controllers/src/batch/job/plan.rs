@@ -19,6 +19,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::backoff::{FailureStreak, ended_at};
 use super::indexes::IndexSet;
 use super::outcome::{self, JobEnd};
+use super::status::has_met_success_criteria;
 use super::view::{
     FAILURES, IGNORED_FAILURES, IndexProgress, JobView, count_of, index_of, to_count,
 };
@@ -57,6 +58,11 @@ pub(super) fn next(
     now: Timestamp,
 ) -> PodChanges {
     if !is_current || (end.is_none() && is_being_deleted(&view.job.metadata)) {
+        return PodChanges::default();
+    }
+    // Order: success is stored first. Otherwise, if that write fails, the next attempt would take
+    // the deleted pods for failures, and could fail the Job.
+    if end.is_some_and(|end| end.succeeded) && !has_met_success_criteria(view.job) {
         return PodChanges::default();
     }
     if end.is_some() || view.is_suspended() {

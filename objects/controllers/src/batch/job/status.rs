@@ -228,6 +228,11 @@ pub(super) fn has_ended(job: &Job) -> bool {
     job.status.as_ref().is_some_and(|status| terminal_condition(status).is_some())
 }
 
+/// Returns whether the stored status says that the Job succeeds, which is final.
+pub(super) fn has_met_success_criteria(job: &Job) -> bool {
+    job.status.as_ref().is_some_and(|status| is_condition_true(status, "SuccessCriteriaMet"))
+}
+
 /// Returns the status with the zero values that the server omits filled in, so that it can be
 /// compared with a computed status.
 pub(super) fn with_defaults(status: Option<&JobStatus>) -> JobStatus {

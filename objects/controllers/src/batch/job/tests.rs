@@ -306,6 +306,10 @@ fn met_success_policy_deletes_remaining_pods_without_counting_them_as_failed() {
         assert_eq!(summary.reason == "SuccessPolicy", met, "{rule}");
         if met {
             assert_eq!(true_conditions(&summary.status), [("SuccessCriteriaMet", "SuccessPolicy")]);
+            assert!(summary.deleted.is_empty(), "the outcome is stored first");
+            assert_eq!(summary.released, ["a", "b"]);
+            let stored = Job { status: Some(summary.status), ..own(rule) };
+            let summary = reconcile_once(&stored, &pods, 0);
             let uncounted = summary.status.uncounted_terminated_pods.unwrap_or_default();
             assert_eq!((summary.deleted, uncounted.failed), (vec!["b".to_owned()], None));
         }
