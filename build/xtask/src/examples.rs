@@ -318,13 +318,15 @@ impl PageRun {
             .args(["-euo", "pipefail", "-c", &(self.prelude(block) + &commands)])
             .current_dir(&self.folder)
             .env("PATH", path)
-            .env("ETCDCTL_ENDPOINTS", &client)
-            .env("ENGRAM_ENDPOINTS", &client)
             .env_remove("MAKEFLAGS")
             .env_remove("MAKELEVEL")
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .process_group(0);
+        // A sandbox has the default ports, and the variables would hide a machine's own cluster.
+        if !self.is_in_sandbox {
+            command.env("ETCDCTL_ENDPOINTS", &client).env("ENGRAM_ENDPOINTS", &client);
+        }
         Ok(command)
     }
 
