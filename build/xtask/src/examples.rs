@@ -324,8 +324,11 @@ impl PageRun {
             .stdout(Stdio::piped())
             .process_group(0);
         // A sandbox has the default ports, and the variables would hide a machine's own cluster.
-        if !self.is_in_sandbox {
-            command.env("ETCDCTL_ENDPOINTS", &client).env("ENGRAM_ENDPOINTS", &client);
+        for name in ["ETCDCTL_ENDPOINTS", "ENGRAM_ENDPOINTS"] {
+            match self.is_in_sandbox {
+                true => command.env_remove(name),
+                false => command.env(name, &client),
+            };
         }
         Ok(command)
     }
