@@ -7,8 +7,8 @@
 //!
 //! Invariants: the controller makes no decision until it has observed its own writes to the Job,
 //! and creates or deletes no pods until it has observed its own creations and deletions. A pod's
-//! finalizer is removed only after the status that records the pod is written. A finished Job is
-//! never modified again.
+//! finalizer is removed only after the status that records the pod, or the Job's success, is
+//! written. A finished Job is never modified again.
 //!
 //! Compat: labels, annotations, the finalizer and the status match kube-controller-manager, so
 //! either controller can continue a Job that the other started.

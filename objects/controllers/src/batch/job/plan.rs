@@ -49,7 +49,7 @@ pub(super) struct NewPod {
 
 /// Returns the pod changes that the Job needs next. There are none while the cache lags behind
 /// earlier changes (`is_current` is false). If the Job has an `end`, all its active pods are
-/// deleted.
+/// deleted, but a success must be stored first.
 pub(super) fn next(
     view: &JobView,
     end: Option<&JobEnd>,

@@ -122,12 +122,16 @@ fn count_finished_pods(
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let [succeeded, failed] = &mut uncounted;
         if !succeeded.contains(&uid) && !failed.contains(&uid) {
-            if counted.len().max(succeeded.len() + failed.len()) >= UNCOUNTED_MAX {
+            let has_succeeded = pods::phase(pod) == "Succeeded";
+            let has_failed = !has_succeeded && counts_as_failed(view, end, pod);
+            // The other pods must not wait: once they are deleted, they would count as failed.
+            let is_full = counted.len().max(succeeded.len() + failed.len()) >= UNCOUNTED_MAX;
+            if is_full && (has_succeeded || has_failed) {
                 continue;
             }
-            if pods::phase(pod) == "Succeeded" {
+            if has_succeeded {
                 succeeded.extend((!view.is_indexed()).then_some(uid));
-            } else if counts_as_failed(view, end, pod) {
+            } else if has_failed {
                 failed.push(uid);
             }
         }

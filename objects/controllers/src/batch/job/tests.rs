@@ -317,6 +317,30 @@ fn met_success_policy_deletes_remaining_pods_without_counting_them_as_failed() {
 }
 
 #[test]
+fn met_success_policy_releases_all_remaining_pods_at_once() {
+    let job = job(json!({"completionMode": "Indexed", "completions": 1200, "parallelism": 1200,
+        "successPolicy": {"rules": [{"succeededCount": 1}]}}));
+    let exit = |index| (index == 0).then_some(0);
+    let pods = (0..1200).map(|index| with_index(pod(&index.to_string(), exit(index), 0), index, 0));
+    assert_eq!(reconcile_once(&job, &Vec::from_iter(pods), 0).released.len(), 1200);
+}
+
+#[test]
+fn an_index_is_never_both_failed_and_completed() {
+    let indexes = |stored: Value, pods: &[Value]| {
+        let mut job =
+            job(json!({"completionMode": "Indexed", "completions": 2, "backoffLimitPerIndex": 0}));
+        job.status = serde_json::from_value(stored).expect("a status");
+        let status = reconcile_once(&job, pods, 0).status;
+        [status.completed_indexes, status.failed_indexes].map(Option::unwrap_or_default)
+    };
+    let pods = [pod("a", Some(0), 0), pod("b", Some(1), 0)].map(|pod| with_index(pod, 0, 0));
+    assert_eq!(indexes(json!({"failedIndexes": "0"}), &pods[..1]), ["", "0"]);
+    assert_eq!(indexes(json!({"completedIndexes": "0"}), &pods[1..]), ["0", ""]);
+    assert_eq!(indexes(json!({}), &pods), ["0", ""]);
+}
+
+#[test]
 fn only_the_most_advanced_pod_of_each_index_is_kept() {
     let indexed = job(json!({"completionMode": "Indexed", "completions": 2, "parallelism": 2}));
     let mut pending = with_index(pod("late", None, 0), 0, 0);

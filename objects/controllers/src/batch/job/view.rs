@@ -164,14 +164,18 @@ impl<'a> JobView<'a> {
         let tracked =
             || self.pods.iter().filter(|pod| self.is_tracked(pod) && self.is_countable(pod));
         let new = tracked().filter(|pod| pods::phase(pod) == "Succeeded");
-        let new: IndexSet = new.filter_map(|pod| index_of(pod)).collect();
+        // An index keeps its first result, because the server rejects a status in which it has
+        // both. A deleted pod counts as failed, and may still succeed.
+        let failed = known(self.status.failed_indexes.as_ref());
+        let new = new.filter_map(|pod| index_of(pod));
+        let new: IndexSet = new.filter(|index| !failed.contains(*index)).collect();
         let succeeded = known(self.status.completed_indexes.as_ref()).union(&new);
         let Some(tries) = self.spec.backoff_limit_per_index else {
             return IndexProgress { succeeded, ..IndexProgress::default() };
         };
         let new = tracked().filter(|pod| self.fails_index(pod, tries));
-        let new: IndexSet = new.filter_map(|pod| index_of(pod)).collect();
-        let failed = known(self.status.failed_indexes.as_ref()).union(&new);
+        let new = new.filter_map(|pod| index_of(pod));
+        let failed = failed.union(&new.filter(|index| !succeeded.contains(*index)).collect());
         let active: IndexSet = self.active.iter().filter_map(|pod| index_of(pod)).collect();
         let done = succeeded.union(&failed).union(&active);
         let mut retried: BTreeMap<i32, Arc<Pod>> = BTreeMap::new();
