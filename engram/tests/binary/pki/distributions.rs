@@ -77,14 +77,19 @@ async fn check(distribution: &str, more_apiserver_flags: &str) -> String {
         running.push((program, port));
     }
     let nodes = "controllers --kubeconfig=admin.conf --controllers=simulated-nodes --secure-port=0";
-    let _nodes = start(&rig, "engram", nodes);
+    let mut nodes = start(&rig, "engram", nodes);
     let mut api = Client::connect(rig.port, None, Some(&admin)).await;
     let created =
         api.send(&format!("POST {DEPLOYMENTS}"), &[], &workload("Deployment", "web")).await;
     assert_eq!(created.0, 201, "{created:?}");
-    let is_ready =
-        async || api.get(&format!("{DEPLOYMENTS}/web")).await.1["status"]["readyReplicas"].as_u64();
-    assert_eq!(eventually("the pod is ready", is_ready).await, 1);
+    let is_ready = async || {
+        let status = api.get(&format!("{DEPLOYMENTS}/web")).await.1["status"].take();
+        status["readyReplicas"].as_u64().ok_or_else(|| status.to_string())
+    };
+    let ready = rig::pause::until("the pod is ready", TIMEOUT, is_ready).await;
+    let programs = running.iter_mut().map(|(program, _)| program).chain([&mut nodes]);
+    let logs = Vec::from_iter(programs.map(|it| it.ended().unwrap_or_else(|| it.tail())));
+    assert!(matches!(ready, Ok(1)), "{ready:?}\n{}", logs.join("\n\n"));
     for name in [MANAGER, SCHEDULER] {
         let path = format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{name}");
         assert!(api.get(&path).await.1["spec"]["holderIdentity"].is_string(), "{name}");
