@@ -326,6 +326,17 @@ fn met_success_policy_releases_all_remaining_pods_at_once() {
 }
 
 #[test]
+fn a_released_pod_that_fails_after_the_success_of_its_job_is_not_counted() {
+    let mut job = job(json!({"completionMode": "Indexed", "completions": 2, "parallelism": 2,
+        "successPolicy": {"rules": [{"succeededCount": 1}]}}));
+    let mut pods = [with_index(pod("a", Some(0), 0), 0, 0), with_index(pod("b", None, 0), 1, 0)];
+    job.status = Some(reconcile_once(&job, &pods, 0).status);
+    pods[1] = with_index(pod("b", Some(1), 0), 1, 0);
+    pods.iter_mut().for_each(|pod| pod["metadata"]["finalizers"] = json!([]));
+    assert_eq!(reconcile_once(&job, &pods, 0).status.failed, Some(0));
+}
+
+#[test]
 fn an_index_is_never_both_failed_and_completed() {
     let indexes = |stored: Value, pods: &[Value]| {
         let mut job =

@@ -147,7 +147,10 @@ impl<'a> JobView<'a> {
             let ended = untracked.filter(|pod| pods::phase(pod) == phase);
             to_count(ended.filter(|pod| self.failure(pod) != PodFailure::Ignored).count())
         };
-        let counted = [existing("Succeeded"), existing("Failed")];
+        // A Job that succeeds releases its running pods, which can fail before they are deleted.
+        let failures =
+            if status::has_met_success_criteria(self.job) { 0 } else { existing("Failed") };
+        let counted = [existing("Succeeded"), failures];
         let before = |counter: i32, listed: &[String], existing: i32| {
             counter.saturating_add(to_count(listed.len())).max(existing)
         };
