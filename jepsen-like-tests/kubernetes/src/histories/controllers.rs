@@ -56,14 +56,16 @@ const RETRY_PERIODS: [&str; 3] = ["20ms", "200ms", "1s"];
 const WRITES_BETWEEN_FAULTS: Range<u32> = 5..60;
 
 /// The messages with which a process may exit by itself. Kubernetes' programs also give up if the
-/// API server fails while they start.
-const EXIT_REASONS: [(Api, &str); 6] = [
+/// API server fails while they start, and kube-scheduler can mistake a pod for an earlier one of
+/// the same name.
+const EXIT_REASONS: [(Api, &str); 7] = [
     (Api::Engram, "the leadership was lost"),
     (Api::Upstream, "leaderelection lost"),
     (Api::Upstream, "Leaderelection lost"),
     (Api::Upstream, "Error building controller context"),
     (Api::Upstream, "Error starting controller"),
     (Api::Upstream, "failed to wait for apiserver being healthy"),
+    (Api::Upstream, "Pod updated on a different node than previously added to"),
 ];
 
 /// Keeps the processes running, and returns once the round has stopped them.

@@ -92,7 +92,9 @@ impl WriteLog {
             let causes = candidates.iter().filter(|it| it.outcome == outcome);
             causes.map(|it| self.classify_write(it, revision)).max()
         });
-        worst.unwrap_or(Knowledge::Certain)
+        // kube-apiserver rejects a binding with a conflict if its store did not respond.
+        let is_rejected_binding = resource == "pods/binding" && !candidates.is_empty();
+        worst.unwrap_or(if is_rejected_binding { Knowledge::Doubtful } else { Knowledge::Certain })
     }
 
     fn classify_write(&self, write: &Write, revision: u64) -> Knowledge {

@@ -92,12 +92,15 @@ pub(super) fn check_devices(audit: &Audit<'_>) {
                 it.revision < change.revision && find_turned(it, is_allocated).is_some()
             });
             let earlier = earlier.unwrap_or(last);
-            // kube-scheduler does not fence a write whose outcome it does not know.
-            let is_promised = [earlier, change].iter().all(|it| {
+            // kube-scheduler does not fence a write whose outcome it does not know. If the write of
+            // one claim fails, it also forgets the pod's other allocations until it watches them.
+            let is_certain = [earlier, change].iter().all(|it| {
                 audit.classify(Verb::Update, "resourceclaims/status", it) == Knowledge::Certain
-            }) && !audit
-                .log
-                .has_handover(Role::Scheduler, &(earlier.revision..=change.revision));
+            });
+            let pod = State::after(audit.store, earlier).find_owner(other);
+            let is_promised = is_certain
+                && pod.is_none_or(|it| elements(&it["spec"]["resourceClaims"]).len() < 2)
+                && !audit.log.has_handover(Role::Scheduler, &(earlier.revision..=change.revision));
             let problem =
                 format!("{} has had {pool}/{device} since {}", last.key, earlier.revision);
             audit.report_if_promised(is_promised, "devices", change, &problem);

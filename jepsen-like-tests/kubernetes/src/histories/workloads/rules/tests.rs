@@ -109,6 +109,9 @@ fn a_binding_respects_cpu_and_host_ports() {
     expect(&WriteLog::default(), &start, &table);
     let over = || vec![("pods/n/r", cpu("2"))];
     expect(&lose(Verb::Create, "pods/binding", 3), &start, &[(over(), "(node-capacity)")]);
+    let mut rejected = lose(Verb::Create, "pods/binding", 3);
+    rejected.writes[0].outcome = Outcome::Rejected;
+    expect(&rejected, &start, &[(over(), "(node-capacity)")]);
     expect(&outlive(Verb::Create, "pods/binding", 5), &start, &[(over(), "")]);
     let older = WriteLog { terms: vec![(FIRST, 1)], older_views: [FIRST].into(), writes: vec![] };
     expect(&older, &start, &[(over(), "(node-capacity)")]);
@@ -139,6 +142,11 @@ fn a_device_has_one_claim_which_is_reserved_for_its_pod() {
     expect(&WriteLog::default(), &start, &table);
     let late = outlive(Verb::Update, "resourceclaims/status", 3);
     expect(&late, &start, &[(table[1].0.clone(), "(devices)")]);
+    for (claims, expected) in [(json!([{}]), "devices"), (json!([{}, {}]), "(devices)")] {
+        let pod = ("pods/n/p", json!({"spec": {"resourceClaims": claims}}));
+        let start = vec![pod, ("resourceclaims/n/c", with(claim("0"), owned_by("Pod", "p")))];
+        expect(&WriteLog::default(), &start, &[(table[1].0.clone(), expected)]);
+    }
 }
 
 #[test]
