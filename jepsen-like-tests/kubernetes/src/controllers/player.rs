@@ -18,6 +18,8 @@ use crate::pause;
 const JSON: &str = "application/json";
 /// The user who sends the steps. The policy of a `reject` step exempts this user.
 const USER: &str = "scenario";
+/// The CPUs of a simulated node, unless its scenario sets them.
+const NODE_CPUS: &str = "32";
 /// The minimum interval between two reads during a wait.
 pub(super) const READ_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -69,6 +71,10 @@ impl<'a> Player<'a> {
                 // Without a condition, kube-controller-manager applies the last heartbeat of an
                 // earlier node with this name, and may mark the new node as lost.
                 node["status"]["conditions"] = json!([{"type": "Ready", "status": "True"}]);
+                // It reads the CPUs for topology hints only when a node appears or becomes ready.
+                if node["status"]["allocatable"]["cpu"].is_null() {
+                    node["status"]["allocatable"]["cpu"] = NODE_CPUS.into();
+                }
                 self.create("node", name, node).await?;
                 let ready = "status.conditions[Ready].reason=KubeletReady";
                 let untainted = "!spec.taints[node.kubernetes.io/not-ready]";
