@@ -30,6 +30,7 @@ const EXPECTED_SERVER_ERRORS: &[(&str, &str)] = &[
     ("Error: target.name: Required value", "the errors of a Binding's validation become a 500"),
     ("target.name: Invalid value", "the errors of a Binding's validation become a 500"),
     ("Error: target.kind: Unsupported value", "the errors of a Binding's validation become a 500"),
+    ("failed to allocate requested HealthCheck NodePort", "the allocator's error becomes a 500"),
 ];
 
 /// The encodings in which the stored objects are listed.
