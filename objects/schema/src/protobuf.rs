@@ -129,7 +129,7 @@ pub fn decode_as(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, Prot
 }
 
 /// Decodes a request body like [`decode_as`], with the stricter request limit on the number of
-/// objects in lists.
+/// maps and of objects in lists.
 pub fn decode_request(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
     decode_enveloped(MessageDecoder::for_request(schema), schema, id, &envelope(data)?)
 }

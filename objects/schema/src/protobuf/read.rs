@@ -70,18 +70,18 @@ pub(super) struct MessageDecoder<'schema> {
     schema: &'schema Schema,
     depth: usize,
     messages: usize,
-    /// How many more messages the lists may hold.
-    items_left: usize,
+    /// How many more maps, and messages in lists, the body may hold.
+    objects_left: usize,
 }
 
 impl<'schema> MessageDecoder<'schema> {
     pub(super) fn new(schema: &'schema Schema) -> Self {
-        Self { schema, depth: 0, messages: 0, items_left: usize::MAX }
+        Self { schema, depth: 0, messages: 0, objects_left: usize::MAX }
     }
 
-    /// Returns a decoder whose lists may hold as many objects as a request in JSON.
+    /// Returns a decoder that allows as many maps and objects in lists as a request in JSON.
     pub(super) fn for_request(schema: &'schema Schema) -> Self {
-        Self { items_left: crate::size::OBJECTS_MAX, ..Self::new(schema) }
+        Self { objects_left: crate::size::OBJECTS_MAX, ..Self::new(schema) }
     }
 
     pub(super) fn message(&mut self, id: TypeId, data: &[u8]) -> DecodeResult<Value> {
@@ -183,9 +183,14 @@ impl<'schema> MessageDecoder<'schema> {
             return Ok(());
         }
         if matches!(element, Shape::Object(_)) {
-            self.items_left = self.items_left.checked_sub(1).ok_or_else(too_large)?;
+            self.count_object()?;
         }
         items.push(self.decode_value(element, wire)?);
+        Ok(())
+    }
+
+    fn count_object(&mut self) -> DecodeResult {
+        self.objects_left = self.objects_left.checked_sub(1).ok_or_else(too_large)?;
         Ok(())
     }
 
@@ -206,6 +211,7 @@ impl<'schema> MessageDecoder<'schema> {
             }
         }
         if !slot.is_object() {
+            self.count_object()?;
             *slot = Value::Object(Map::new());
         }
         if let Value::Object(entries) = slot {

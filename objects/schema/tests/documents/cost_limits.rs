@@ -41,6 +41,22 @@ fn list_item_limit_applies_to_protobuf_requests_but_not_to_stored_objects() {
 }
 
 #[test]
+fn maps_count_towards_the_object_limit_of_protobuf_requests_but_not_of_stored_objects() {
+    let schema = engram_schema::types::Schema::builtin();
+    let id = schema.kind("discovery.k8s.io", "v1", "EndpointSlice").expect("a kind");
+    let encode = |count| {
+        let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
+            "endpoints": vec![json!({"deprecatedTopology": {"a": "", "b": ""}}); count]});
+        protobuf::encode(schema, id, &slice).expect("encoded")
+    };
+    let count_max = engram_schema::size::OBJECTS_MAX / 2;
+    assert!(protobuf::decode_request(schema, id, &encode(count_max)).is_ok());
+    let bytes = encode(count_max + 1);
+    assert!(protobuf::decode_request(schema, id, &bytes).is_err());
+    assert!(protobuf::decode_as(schema, id, &bytes).is_ok());
+}
+
+#[test]
 fn json_patch_with_too_many_inserts_into_a_long_list_is_rejected() {
     let document = json!({"list": vec![1; 20_000]});
     let inserts = |count| (0..count).map(|_| json!({"op": "add", "path": "/list/0", "value": 2}));
