@@ -42,22 +42,25 @@ pub(super) fn validate(capacity: &At, is_shareable: bool, errors: &mut FieldErro
 }
 
 fn validate_values(list: &At, default: &Quantity, total: &Quantity, errors: &mut FieldErrors) {
-    let values: Vec<_> = list.items().filter_map(|it| Some((it, read_quantity(&it)?))).collect();
-    for ((_, before), (at, value)) in values.iter().zip(values.iter().skip(1)) {
-        if before > value {
+    // The values are not collected, because the length of the list has not been checked yet.
+    let values = || list.items().filter_map(|it| Some((it, read_quantity(&it)?)));
+    let mut previous: Option<Quantity> = None;
+    for (at, value) in values() {
+        if previous.is_some_and(|previous| previous > value) {
             at.invalid(errors, "values must be sorted in ascending order");
         }
+        previous = Some(value);
     }
     let (mut seen, mut has_default) = (HashSet::new(), false);
     if check_max_items(list, VALUES_MAX, errors) {
-        for (at, value) in &values {
-            if value > total {
+        for (at, value) in values() {
+            if value > *total {
                 at.invalid(errors, format!("option is larger than capacity value: {total}"));
             }
-            if !seen.insert(round_to_whole(value)) {
-                at.duplicate_as(errors, round_to_whole(value).to_string());
+            if !seen.insert(round_to_whole(&value)) {
+                at.duplicate_as(errors, round_to_whole(&value).to_string());
             }
-            has_default |= value == default;
+            has_default |= value == *default;
         }
     }
     if !has_default {
