@@ -116,19 +116,25 @@ pub(super) fn check_claims_of_pods(audit: &Audit<'_>) {
         for wanted in elements(&pod["spec"]["resourceClaims"]) {
             let mut statuses = elements(&pod["status"]["resourceClaimStatuses"]).iter();
             let status = statuses.find(|it| it["name"] == wanted["name"]);
-            let claim =
-                status.and_then(|it| state.get("resourceclaims", text(&it["resourceClaimName"])));
+            let claim = status.map_or("", |it| text(&it["resourceClaimName"]));
+            let key = format!("resourceclaims/{}/{claim}", state.namespace);
             // Each pool has the name of its node.
-            let is_usable = claim.is_some_and(|claim| {
+            let is_usable = |claim: &Value| {
                 list_devices(claim).first().is_some_and(|(pool, _)| *pool == node_of(pod))
                     && elements(&claim["status"]["reservedFor"])
                         .iter()
                         .any(|it| it["uid"] == uid(pod))
-            });
+            };
             let knowledge = classify_binding(audit, change);
-            if !is_usable && knowledge != Knowledge::Unaware {
+            if !state.get("resourceclaims", claim).is_some_and(is_usable)
+                && knowledge != Knowledge::Unaware
+            {
                 let problem = format!("{} has no device reserved on the node", wanted["name"]);
-                let is_promised = knowledge == Knowledge::Certain;
+                // kube-scheduler relies on a reservation that it has removed until it watches that.
+                let was_usable = audit.store.changes_of(&key).any(|it| {
+                    it.revision < change.revision && it.after.as_deref().is_some_and(is_usable)
+                });
+                let is_promised = knowledge == Knowledge::Certain && !was_usable;
                 audit.report_if_promised(is_promised, "devices", change, &problem);
             }
         }

@@ -30,7 +30,13 @@ pub(in crate::histories) fn check(store: &StoreHistory) -> Vec<Finding> {
             let state = State { revision: store.last_revision(), ..State::after(store, change) };
             if let Some(work) = find_work(state, resource, object) {
                 let message = format!("{} {work}; last changed at {}", change.key, change.revision);
-                findings.push(Finding::new("progress", message));
+                // kube-controller-manager lets a Job wait for the pods that an earlier Job of the
+                // same name has created, and ignores them when they arrive.
+                let may_stall = resource == "jobs"
+                    && !has_job_ended(object)
+                    && store.changes_of(&change.key).any(|it| it.after.is_none());
+                let build = if may_stall { Finding::beyond_kubernetes } else { Finding::new };
+                findings.push(build("progress", message));
             }
         }
     }

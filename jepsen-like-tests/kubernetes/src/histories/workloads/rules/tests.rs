@@ -128,6 +128,7 @@ fn a_device_has_one_claim_which_is_reserved_for_its_pod() {
         "status": {"resourceClaimStatuses": [{"name": "x", "resourceClaimName": "c"}]},
     });
     let reserve = ("resourceclaims/n/c", json!({"status": {"reservedFor": [{"uid": "p"}]}}));
+    let unreserve = ("resourceclaims/n/c", json!({"status": {"reservedFor": []}}));
     let free = ("resourceclaims/n/c", json!({"status": {"allocation": null}}));
     let elsewhere = with(pod.clone(), json!({"spec": {"nodeName": "work-b"}}));
     let table = [
@@ -135,7 +136,8 @@ fn a_device_has_one_claim_which_is_reserved_for_its_pod() {
         (vec![("resourceclaims/n/d", claim("0"))], "devices"),
         (vec![free, ("resourceclaims/n/d", claim("0"))], ""),
         (vec![reserve.clone(), ("pods/n/p", pod.clone())], ""),
-        (vec![reserve, ("pods/n/p", elsewhere)], "devices"),
+        (vec![reserve.clone(), ("pods/n/p", elsewhere)], "devices"),
+        (vec![reserve, unreserve, ("pods/n/p", pod.clone())], "(devices)"),
         (vec![("pods/n/p", pod)], "devices"),
     ];
     let start = vec![("resourceclaims/n/c", claim("0"))];
@@ -331,5 +333,14 @@ fn unfinished_work_is_reported_until_it_is_done() {
         let left = progress::check(&build_history(&[vec![begin.clone()]]));
         assert_eq!(left.len(), 1, "{begin:?}");
         assert_eq!(progress::check(&build_history(&[vec![begin, finish]])), []);
+    }
+}
+
+#[test]
+fn kubernetes_need_not_finish_a_job_whose_name_was_used_before() {
+    let (job, deletion) = (("jobs/n/j", json!({})), ("jobs/n/j", Value::Null));
+    for (steps, binds) in [(vec![job.clone()], true), (vec![job.clone(), deletion, job], false)] {
+        let left = progress::check(&build_history(&[steps]));
+        assert_eq!(Vec::from_iter(left.iter().map(|it| it.binds_kubernetes)), [binds]);
     }
 }
