@@ -161,6 +161,17 @@ pub(super) fn remove_nomination_for_claims(pod: &mut Value) {
     }
 }
 
+/// Removes the annotation with which Engram's scheduler fences an interrupted write.
+pub(super) fn remove_fence(object: &mut Value) {
+    if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut)
+        && let Some(annotations) = metadata.get_mut("annotations").and_then(Value::as_object_mut)
+        && annotations.remove("engram.dev/fenced-version").is_some()
+        && annotations.is_empty()
+    {
+        metadata.remove("annotations");
+    }
+}
+
 /// Whether a word is a generated suffix, a hash, or the minute in the name of a CronJob's Job.
 fn looks_random(word: &str) -> bool {
     let is_minute = word.len() == 8 && has_shape(word, "99999999");
@@ -190,6 +201,17 @@ mod tests {
             masks.text("db-7c9d5f6b4-x2kqz and db-1 on node-2 at 10.200.1.7, not 192.0.2.1"),
             "db-<revision 2>-* and db-1 on node-2 at <address>, not 192.0.2.1"
         );
+    }
+
+    #[test]
+    fn a_fence_is_removed_and_other_annotations_are_kept() {
+        for mut metadata in [json!({}), json!({"annotations": {"a": "b"}})] {
+            let expected = json!({"metadata": metadata});
+            metadata["annotations"]["engram.dev/fenced-version"] = "7".into();
+            let mut object = json!({"metadata": metadata});
+            remove_fence(&mut object);
+            assert_eq!(object, expected);
+        }
     }
 
     #[test]

@@ -254,6 +254,7 @@ impl ClusterPair<'_> {
             // A killed process loses the events that it has not sent yet.
             ignored.push(("event", ""));
             objects.iter_mut().for_each(mask::remove_nomination_for_claims);
+            objects.iter_mut().for_each(mask::remove_fence);
         }
         if self.flags.against == "upstream" || std::ptr::eq(player.mirror, &self.mirrors[0]) {
             objects.iter_mut().for_each(mask::sort_rival_autoscalers);
