@@ -100,10 +100,20 @@ fn check_lost_owners(store: &StoreHistory, change: &Change, counts: &Counts) -> 
         kept.is_empty() || !has_let_go(store, change, reference)
     })?;
     let Change { key, revision, .. } = change;
-    Some(Finding::new(
-        RULE,
-        format!("{key} at {revision} lost its owner {reference} for no reason"),
-    ))
+    let message = format!("{key} at {revision} lost its owner {reference} for no reason");
+    let is_excused = has_let_go(store, change, reference) && had_orphaning_owner(store, change);
+    Some(Finding { binds_kubernetes: !is_excused, ..Finding::new(RULE, message) })
+}
+
+/// Returns whether an owner has begun to orphan the object. Kubernetes' collector removes a dead
+/// owner without a precondition on the version, so the live one that it saw may have left by then.
+fn had_orphaning_owner(store: &StoreHistory, change: &Change) -> bool {
+    let earlier = store.changes_of(&change.key).filter(|it| it.revision < change.revision);
+    let states = earlier.filter_map(|it| it.after.as_deref());
+    states
+        .filter(|it| Some(uid(it)) == change.before.as_deref().map(uid))
+        .flat_map(list_owners)
+        .any(|it| has_had_finalizer(store, change, it, "orphan"))
 }
 
 fn list_owners(object: &Value) -> &[Value] {
@@ -224,6 +234,27 @@ mod tests {
             let mut writes = Vec::from_iter(states.into_iter().map(|it| (WIDGET, it)));
             writes.extend([(A, dependent.clone()), (A, plain("u"))]);
             assert_verdict(check, &writes, &ApiHistory::default(), expected);
+        }
+    }
+
+    #[test]
+    fn only_kubernetes_may_remove_a_dead_owner_after_another_has_orphaned_the_dependent() {
+        let dead =
+            json!({"apiVersion": "a.histories.test/v1", "kind": "Widget", "name": "w", "uid": "w"});
+        let other = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "b", "uid": "b"});
+        let owned_by = |owners: Value| (A, object("u", json!({"ownerReferences": owners})));
+        let orphaning = (B, terminating("b", &["orphan"]));
+        for (mut writes, binds_kubernetes) in [
+            (vec![orphaning.clone()], false),
+            (vec![orphaning, (WIDGET, plain("w"))], true),
+            (vec![], true),
+        ] {
+            writes.extend([owned_by(json!([dead, other])), owned_by(json!([dead]))]);
+            writes.push((A, plain("u")));
+            let store = StoreHistory::from_writes(writes);
+            let findings = check(&store, &ApiHistory::default(), &Counts::default());
+            let verdicts = Vec::from_iter(findings.iter().map(|it| it.binds_kubernetes));
+            assert_eq!(verdicts, [binds_kubernetes], "{findings:#?}");
         }
     }
 
