@@ -32,6 +32,9 @@ if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
 fi
 export ROCKSDB_STATIC=1
 
+# As in build/fetch.sh, so that the suites in Go share its build cache.
+export GOEXPERIMENT=${GOEXPERIMENT:-nojsonv2}
+
 # The libclang that build/ready.sh unpacked where the system has none. It carries no headers: gcc's serve.
 if [ -z "${LIBCLANG_PATH:-}" ] && [ -e "$ENGRAM_CACHE/libclang/clang/native/libclang.so" ]; then
   export LIBCLANG_PATH=$ENGRAM_CACHE/libclang/clang/native

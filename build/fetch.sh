@@ -25,20 +25,24 @@ unavailable() { echo "$*" >"$state.reason" && exit 3; }
 # Records the results of a recipe. The row is out of date once one of them is gone.
 provides() { ls -dL "$@" >>"$state.new"; }
 
+# is_at_least VERSION COMMAND...: compares VERSION with the first version that the command prints.
+is_at_least() { [[ $("${@:2}") =~ [[:space:]v]([0-9]+(\.[0-9]+)*) ]] && printf '%s\n' "$1" "${BASH_REMATCH[1]}" | sort -CV; }
+
 require() {
   case $1 in
     go)
-      go -C "$root/jepsen-like-tests/rig/peers/etcd" list -m || unavailable "Go 1.26 or newer is needed (Debian: golang-go, if new enough)"
+      go -C "$root/jepsen-like-tests/rig/peers/etcd" list -m || unavailable "Go 1.27 or newer is needed"
       # Go compiles faster if it collects garbage less often, and writes no debug information.
       GOFLAGS="-gcflags=all=-dwarf=false $(go env GOFLAGS)"
-      export GOFLAGS GOGC=400
+      # Upstream's releases use Go's first JSON decoder, whose error messages Engram returns too.
+      export GOFLAGS GOGC=400 GOEXPERIMENT=nojsonv2
       ;;
-    jdk) type java javac || unavailable "a JDK 17 or newer is needed (Debian: default-jdk-headless)" ;;
-    maven) type mvn || unavailable "Maven is needed (Debian: maven)" ;;
-    node) type node || unavailable "Node 18 or newer is needed (Debian: nodejs)" ;;
-    python) type python3 || unavailable "Python 3 is needed (Debian: python3)" ;;
-    venv) python3 -c 'import ensurepip' || unavailable "Python's venv module is needed (Debian: python3-venv)" ;;
-    npm) type npm || unavailable "npm is needed (Debian: npm)" ;;
+    jdk) is_at_least 25 javac --version || unavailable "a JDK 25 or newer is needed" ;;
+    maven) is_at_least 3.10 mvn --version || unavailable "Maven 3.10 or newer is needed" ;;
+    node) is_at_least 26 node --version || unavailable "Node.js 26 or newer is needed" ;;
+    python) is_at_least 3.15 python3 --version || unavailable "Python 3.15 or newer is needed" ;;
+    venv) python3 -c 'import ensurepip' || unavailable "Python's venv module is needed" ;;
+    npm) type npm || unavailable "npm is needed" ;;
     apt) type apt-get dpkg-deb || unavailable "Debian's apt-get and dpkg-deb are needed" ;;
     *) type "$1" || unavailable "$1 is needed" ;;
   esac

@@ -34,7 +34,7 @@ fetch_linter() {
   if [ "$1" != go ]; then
     build/fetch.sh "$1"
   elif ! go -C jepsen-like-tests/rig/peers/etcd list -m &>/dev/null; then
-    echo "Go 1.26 or newer is needed (Debian: golang-go, if new enough)" && return 3
+    echo "Go 1.27 or newer is needed" && return 3
   fi
 }
 

@@ -34,10 +34,29 @@ jobs:
           go-version-file: jepsen-like-tests/rig/peers/etcd/go.mod
           cache: false
 
-      # RocksDB, cargo's tools, the S3 server and LLVM's tools come from conda-forge.
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+
+      # RocksDB, cargo's tools and the S3 server come from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
+
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+
+      - name: Install Maven
+        working-directory: ${{ runner.temp }}
+        run: |
+          mvn -q -B dependency:unpack -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DoutputDirectory=. -DmarkersDirectory=.
+          echo "$PWD/apache-maven-3.10.3/bin" >>"$GITHUB_PATH"
 
       - name: Install the Rust version of Cargo.toml
         run: |
@@ -66,9 +85,7 @@ jobs:
             ~/.cargo/registry
             ~/.cache/engram/source
             ~/.cache/engram/source.index
-            ~/.cache/engram/target/debug/.fingerprint
             ~/.cache/engram/target/debug/build
-            ~/.cache/engram/target/debug/deps/*.*
           key: rust-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml') }}-${{ github.event_name == 'schedule' || inputs.part }}
 
       - name: Restore the times at which the suites last passed

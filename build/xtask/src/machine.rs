@@ -19,7 +19,7 @@ pub(crate) struct Feature {
 /// All features that a test may name.
 pub(crate) const FEATURES: &[Feature] = &[
     Feature { name: "root", is_present: is_root, missing: "the tests are not running as root" },
-    Feature { name: "go", is_present: has_go, missing: "Go 1.26 or newer is not installed" },
+    Feature { name: "go", is_present: has_go, missing: "Go 1.27 or newer is not installed" },
     Feature {
         name: "io-counters",
         is_present: counts_written_bytes,

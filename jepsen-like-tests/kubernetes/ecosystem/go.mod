@@ -1,7 +1,7 @@
 // The Go programs of the ecosystem suite; `build/fetch.sh ecosystem` builds them.
 module engram.example/ecosystem
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/cert-manager/cert-manager v1.21.3

@@ -1,7 +1,7 @@
 // The projects whose envtest suites run.sh runs. To update them, run `go get -t` with the packages that it lists.
 module engram.example/envtest
 
-go 1.26.0
+go 1.27.0
 
 require (
 	go.universe.tf/metallb v0.16.2

@@ -1,7 +1,7 @@
 // Reads the facts of one Kubernetes release out of its published modules: see main.go.
 module engram.example/schema/generator
 
-go 1.26.0
+go 1.27.0
 
 require (
 	k8s.io/api v0.37.0

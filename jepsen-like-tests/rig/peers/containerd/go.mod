@@ -1,7 +1,7 @@
 // containerd 2, built by `build/fetch.sh containerd-2`. The libraries have the versions of ../node, so that Go compiles a package once.
 module engram.example/peers/containerd
 
-go 1.26.3
+go 1.27.0
 
 tool (
 	github.com/containerd/containerd/v2/cmd/containerd

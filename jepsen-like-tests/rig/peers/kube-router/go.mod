@@ -1,7 +1,7 @@
 // The NetworkPolicy plugin that `build/fetch.sh addons` builds. Its libraries have the versions of ../kubernetes, so that Go compiles them once.
 module engram.example/peers/kube-router
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/cloudnativelabs/kube-router/v2/cmd/kube-router
 

@@ -2,7 +2,7 @@
 // k8s.io/kubernetes requires its parts at v0.0.0, so each is replaced by the release published with it.
 module engram.example/peers/kubeadm
 
-go 1.26.0
+go 1.27.0
 
 tool k8s.io/kubernetes/cmd/kubeadm
 

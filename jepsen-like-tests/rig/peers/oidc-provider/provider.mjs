@@ -15,7 +15,6 @@ const issuer = `https://127.0.0.1:${port}`;
 const redirect_uri = `${issuer}/callback`;
 const clients = ["kubernetes", "other"];
 
-// Node 20 deadlocks if it collects garbage while `export` converts a generated key, so the generator converts it.
 const { privateKey } = generateKeyPairSync("rsa", { modulusLength: 2048, privateKeyEncoding: { format: "jwk" } });
 
 const provider = new Provider(issuer, {

@@ -35,12 +35,11 @@ struct Library {
     command: &'static [&'static str],
 }
 
-const GO: &str = "Go 1.26 or newer, https://go.dev/dl";
-const JAVA: &str = "a JDK 17 or newer and Maven 3.8 or newer (openjdk-17-jdk-headless and maven)";
-const NODE: &str = "Node 18 or newer and npm (nodejs and npm)";
-const PYTHON: &str = "Python 3.9 or newer (python3 and python3-venv)";
-
-const RUST: &str = "Rust 1.95 or newer, https://rustup.rs";
+const GO: &str = "Go 1.27 or newer, https://go.dev/dl";
+const JAVA: &str = "a JDK 25 or newer and Maven 3.10 or newer";
+const NODE: &str = "Node.js 26 or newer and npm";
+const PYTHON: &str = "Python 3.15 or newer, with venv";
+const RUST: &str = "Rust 1.100 or newer, https://rustup.rs";
 
 /// The libraries to test, slowest first.
 const LIBRARIES: &[Library] = &[
@@ -247,7 +246,7 @@ mod tests {
     fn missing_library_error_explains_what_to_install() {
         let java = LIBRARIES.iter().find(|it| it.language == "java").expect("it is listed");
         let message = not_fetched(java);
-        assert!(message.contains("needs a JDK 17"), "{message}");
+        assert!(message.contains("needs a JDK 25"), "{message}");
         assert!(message.contains("`make fetch WHAT=clients-java`"), "{message}");
     }
 
