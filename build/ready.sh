@@ -50,8 +50,8 @@ wheel_libclang() {
   . "$root/build/env.sh"
 }
 
-need cargo "install Rust 1.95 or newer, https://rustup.rs"
-need g++ "install g++ 12 or newer"
+need cargo "install Rust 1.100 or newer, https://rustup.rs"
+need g++ "install g++ 16 or newer"
 if [ "${ENGRAM_BUILD:-}" = dev ] && [ ! -e "$ENGRAM_TARGET_DIR/debug/engram" ]; then
   say "the first build of the binary takes about 18 minutes on two cores"
   [ -e "$ROCKSDB_LIB_DIR/librocksdb.a" ] || command -v micromamba >/dev/null ||

@@ -11,7 +11,7 @@ package=$1
 compiler=${CXX:-g++}
 
 micromamba create -y -p "$PWD/conda" --override-channels -c conda-forge \
-  "rocksdb=${package##*+}=*_default" zlib zstd-static libstdcxx-devel_linux-64=14
+  "rocksdb=${package##*+}=*_default" zlib zstd-static libstdcxx-devel_linux-64=16
 # The Rust bindings are generated from the crate's header.
 cmp {conda,"$package/rocksdb"}/include/rocksdb/c.h
 

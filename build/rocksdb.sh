@@ -88,7 +88,7 @@ compile_by_cargo() {
   # Without these the package's build script compiles its bundled sources.
   env -u ROCKSDB_LIB_DIR -u ROCKSDB_STATIC CARGO_TARGET_DIR="$output" \
     cargo build --quiet --locked --release -p librocksdb-sys &&
-    find "$output/release/build" -path '*librocksdb-sys-*/out/librocksdb.a' -exec cp {} "$output/" \;
+    find "$output/release/build" -path '*/librocksdb-sys/*/out/librocksdb.a' -exec cp {} "$output/" \;
 }
 
 compiled() { find "$output" -name '*.o' 2>/dev/null | wc -l; }

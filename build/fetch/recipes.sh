@@ -193,7 +193,7 @@ from_maven() {
   MAVEN_OPTS="-XX:TieredStopAtLevel=1 ${MAVEN_OPTS:-}" \
     mvn -q -B -f "$2" -Dmaven.repo.local="$cache/clients/maven" dependency:copy-dependencies -DoutputDirectory="$1/jars"
   (cd "$1/jars" && sha256sum --check --strict --quiet) <"$2/jars.sha256"
-  javac -nowarn -d "$1/classes" -cp "$1/jars/*" "${@:3}"
+  javac --release 25 -nowarn -d "$1/classes" -cp "$1/jars/*" "${@:3}"
   provides "$1/classes"
 }
 
@@ -314,17 +314,11 @@ get_cargo_deny() { cargo_tool cargo-deny 0.19.0; }
 
 get_nextest() { cargo_tool cargo-nextest 0.9.132; }
 
-# The major version must be that of rustc's LLVM, which `rustc -vV` prints.
-get_llvm() {
-  from_conda "$cache/tools/llvm" llvm-tools=22
-  provides "$cache/tools/llvm/bin/llvm-cov" "$cache/tools/llvm/bin/llvm-profdata"
-}
-
-# fetch_toolchain ARCH
+# fetch_toolchain ARCH GCC_VERSION
 fetch_toolchain() {
   local home=$cache/toolchain/$1 platform=linux-${1/x86_64/64} gcc
   gcc=$home/bin/$1-conda-linux-gnu-gcc
-  from_conda "$home" "gxx_impl_$platform=14" "sysroot_$platform=2.28"
+  from_conda "$home" "gxx_impl_$platform=$2" "sysroot_$platform=2.28"
   make_link "$1-conda-linux-gnu/sysroot" "$home/sysroot"
   # conda-forge's compiler would make every program look for its libraries in this cache.
   sed -i 's/%{!static:-rpath [^}]*}//' "$("$gcc" -print-file-name=specs)"
@@ -336,9 +330,9 @@ fetch_toolchain() {
   provides "$home/bin/link-with-gcc"
 }
 
-get_toolchain_x86_64() { fetch_toolchain x86_64; }
+get_toolchain_x86_64() { fetch_toolchain x86_64 16; }
 
-get_toolchain_aarch64() { fetch_toolchain aarch64; }
+get_toolchain_aarch64() { fetch_toolchain aarch64 15; }
 
 get_qemu_user() {
   unpack_deb "$cache/qemu-user" qemu-user-static

@@ -209,7 +209,7 @@ const CTL_HELPERS: CtlHelpers = CtlHelpers {
 
 /// Prints Engram's version and the version of the etcd API.
 pub(crate) fn print_version() -> ExitCode {
-    help::print_stdout(&format!("engram {ENGRAM_VERSION} (etcd API {ETCD_VERSION})\n"))
+    help::print_result(&format!("engram {ENGRAM_VERSION} (etcd API {ETCD_VERSION})\n"))
 }
 
 fn version_command() -> Command {
@@ -235,7 +235,7 @@ fn run_version(args: std::vec::IntoIter<OsString>) -> ExitCode {
         return print_version();
     }
     let versions = serde_json::json!({"version": ENGRAM_VERSION, "etcd_version": ETCD_VERSION});
-    help::print_stdout(&format!("{versions:#}\n"))
+    help::print_result(&format!("{versions:#}\n"))
 }
 
 /// Builds the command tree with all commands and flags of this build.

@@ -14,7 +14,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use system::{logging, scratch};
+use system::{help, logging, scratch};
 use tikv_jemallocator::Jemalloc;
 
 use commands::{COMMANDS, DROP_INS, EntryPoint};
@@ -28,7 +28,7 @@ fn main() -> ExitCode {
     let code = run_command();
     store_rocks::prepare_exit();
     logging::flush();
-    code
+    help::exit_code(code)
 }
 
 fn run_command() -> ExitCode {

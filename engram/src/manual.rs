@@ -14,7 +14,7 @@ pub(crate) fn completions(mut args: impl Iterator<Item = OsString>, tree: Comman
     let shell = args.next().unwrap_or_default();
     let shells = manual::SHELLS.join("|");
     if matches!(shell.to_str(), Some("--help" | "-h")) {
-        return help::print_stdout(&format!(
+        return help::print_result(&format!(
             "Usage: engram completions {shells}\n\nPrints a script; for example\n  engram completions \
              bash > /etc/bash_completion.d/engram\n"
         ));
@@ -24,7 +24,7 @@ pub(crate) fn completions(mut args: impl Iterator<Item = OsString>, tree: Comman
         return ExitCode::from(2);
     }
     match manual::completions(&shell.to_string_lossy(), tree) {
-        Ok(script) => help::print_stdout(&String::from_utf8_lossy(&script)),
+        Ok(script) => help::print_result(&String::from_utf8_lossy(&script)),
         Err(error) => report_failure(&error),
     }
 }
@@ -33,7 +33,7 @@ pub(crate) fn completions(mut args: impl Iterator<Item = OsString>, tree: Comman
 pub(crate) fn man(mut args: impl Iterator<Item = OsString>, tree: Command) -> ExitCode {
     let folder = args.next();
     if folder.as_ref().is_some_and(|arg| arg == "--help" || arg == "-h") {
-        return help::print_stdout(
+        return help::print_result(
             "Usage: engram man [DIR]\n\nPrints the page engram(1), or writes the pages of all \
              commands to DIR.\n",
         );
@@ -44,13 +44,13 @@ pub(crate) fn man(mut args: impl Iterator<Item = OsString>, tree: Command) -> Ex
     }
     let Some(folder) = folder.map(PathBuf::from) else {
         return match manual::page(tree) {
-            Ok(page) => help::print_stdout(&String::from_utf8_lossy(&page)),
+            Ok(page) => help::print_result(&String::from_utf8_lossy(&page)),
             Err(error) => report_failure(&error),
         };
     };
     match manual::pages(tree, &folder) {
         Ok(written) => {
-            help::print_stdout(&format!("{written} pages written to {}\n", folder.display()))
+            help::print_result(&format!("{written} pages written to {}\n", folder.display()))
         }
         Err(error) => report_failure(&error),
     }

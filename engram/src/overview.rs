@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use server::config::{mask_url_value, nearest};
-use system::help::{print_error, print_stdout};
+use system::help::{print_error, print_result};
 
 use crate::commands::{COMMANDS, FlagSource};
 
@@ -34,7 +34,7 @@ pub(crate) fn print() -> ExitCode {
             list += &format!("  {:13}{summary}\n", command.name);
         }
     }
-    print_stdout(&format!("{HEADER}{list}\n{FOOTER}"))
+    print_result(&format!("{HEADER}{list}\n{FOOTER}"))
 }
 
 /// Prints the help of the command that the words name. Its flags and arguments are dropped, because
@@ -46,14 +46,14 @@ pub(crate) fn print_help(words: impl Iterator<Item = OsString>) -> ExitCode {
     let mut words = words.take_while(|word| !word.starts_with('-') && word != "help");
     let Some(name) = words.next() else { return print() };
     let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
-        report_unknown_command(&name);
+        let _ = report_unknown_command(&name);
         return print();
     };
     let root = match (command.flags, command.run) {
         (Some(FlagSource::Parser(build)), _) => build(),
         (_, Some(run)) => return run(vec!["--help".into()].into_iter()),
         (_, None) => {
-            report_missing_command(&name);
+            let _ = report_missing_command(&name);
             return print();
         }
     };

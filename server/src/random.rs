@@ -34,7 +34,7 @@ impl SeededNumbers {
 
 /// Returns a cryptographically secure generator for secrets, which must not be derivable from the
 /// member's seed.
-pub(crate) fn secure_rng() -> impl rand::Rng {
+pub(crate) fn secure_rng() -> impl rand::CryptoRng {
     rand::rng()
 }
 

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use store::{Revision, RevisionEvents};
 
 use crate::batch::Encoder;
@@ -64,6 +64,9 @@ impl SharedHub {
             ids.into_iter().for_each(|id| {
                 registry.remove(stream, &mut state, id);
             });
+            drop(state);
+            // After a plain unlock, this thread would lock again before a waiting one wakes.
+            MutexGuard::unlock_fair(registry);
         }
         self.counters.streams.sub(1);
     }

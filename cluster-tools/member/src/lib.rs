@@ -48,7 +48,7 @@ pub fn run(args: impl Iterator<Item = OsString>, invoked_as: CalledAs) -> ExitCo
     let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
     for arg in &args {
         match arg.trim_start_matches('-') {
-            "help" | "h" if arg.starts_with('-') => return help::print_stdout(&flags_help()),
+            "help" | "h" if arg.starts_with('-') => return help::print_result(&flags_help()),
             "version" if arg.starts_with('-') => return help::print_etcd_version(),
             _ => {}
         }

@@ -6,7 +6,6 @@
 //! scripts then delete its data.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -23,7 +22,7 @@ const RESPONSE_ELECTIONS: u32 = 3;
 pub(crate) async fn log_connections(
     member: &Member,
     new_transport: impl Fn() -> Arc<dyn Transport>,
-) -> Infallible {
+) -> ! {
     let (cluster_id, own) = (member.ids().cluster_id, member.ids().member_id);
     let (mut connected, mut foreign) = (BTreeSet::new(), BTreeSet::new());
     loop {

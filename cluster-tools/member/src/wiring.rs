@@ -234,9 +234,7 @@ impl MemberProcess {
         let failures = self.failures.take();
         let tls = ports.tls.clone();
         let result = tokio::select! {
-            never = peer_log::log_connections(member, || transport(member.config(), &tls)) => {
-                match never {}
-            }
+            never = peer_log::log_connections(member, || transport(member.config(), &tls)) => never,
             end = self.serve(member, ports, &threads, &mut listeners, signals, began) => end,
             Some(error) = async { failures?.recv().await } => Err(error),
             Some(()) = OptionFuture::from(repair.map(|it| it.watch(member))) => Ok(REPAIRING),

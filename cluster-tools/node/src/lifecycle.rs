@@ -72,7 +72,7 @@ async fn run(
     let enrolling = shutdown.run_until_cancelled(enrolment.complete(&host, shutdown.clone()));
     let enrolled = tokio::select! {
         enrolled = Box::pin(enrolling) => enrolled,
-        never = Box::pin(dns::serve_adopted_pods(&host)) => match never {},
+        never = Box::pin(dns::serve_adopted_pods(&host)) => never,
     };
     let Some(link) = enrolled.transpose()? else {
         let has_pods = has_leftover_pods(Path::new(&host.data_dir));
@@ -84,9 +84,9 @@ async fn run(
     let (sender, mut exits) = mpsc::channel(EXITS_MAX);
     let (mut runtime, mut clients) = (Supervisor::new(sender.clone()), Supervisor::new(sender));
     let linking = Box::pin(link.maintain(clients.control.clone()));
-    let resolving = async {
+    let resolving = async || -> Result<!> {
         write_private(OWNER_FILE, &host.data_dir)?;
-        anyhow::Ok(dns::Resolver::new(&host, node_api(&host).await?).run().await)
+        dns::Resolver::new(&host, node_api(&host).await?).run().await
     };
     let running = async {
         let agent = tokio::select! {
@@ -100,7 +100,7 @@ async fn run(
     let outcome = tokio::select! {
         outcome = Box::pin(running) => outcome,
         Err(error) = linking => Err(error),
-        Err(error) = Box::pin(resolving), if host.runs(BuiltInPart::Dns) => Err(error),
+        Err(error) = Box::pin(resolving()), if host.runs(BuiltInPart::Dns) => Err(error),
         () = shutdown.cancelled() => Ok(()),
     };
     let has_containers = had_containers || !clients.is_empty();

@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::error::ContextValue;
 use clap::{Args, ValueEnum};
@@ -46,24 +47,41 @@ pub fn go_arch() -> &'static str {
 /// that launch etcd binaries parse the first line.
 pub fn print_etcd_version() -> ExitCode {
     let machine = go_arch();
-    print_stdout(&format!(
+    print_result(&format!(
         "etcd Version: {ETCD_VERSION}\nGit SHA: none (Engram {ENGRAM_VERSION})\n\
          Go Version: none (Rust)\nGo OS/Arch: {}/{machine}\n",
         std::env::consts::OS
     ))
 }
 
-/// Writes text to standard output. A closed pipe is not an error.
-pub fn print_stdout(text: &str) -> ExitCode {
+/// Whether a write to standard output has failed.
+static OUTPUT_IS_LOST: AtomicBool = AtomicBool::new(false);
+
+/// Writes text to standard output. A failure does not interrupt the command, which may be in the
+/// middle of a change, but it fails the [`exit_code`]. A closed pipe is not an error.
+pub fn print_stdout(text: &str) {
     if logging::queue_output(text) {
-        return ExitCode::SUCCESS;
+        return;
     }
     let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(_) => ExitCode::FAILURE,
+    if let Err(error) = out.write_all(text.as_bytes()).and_then(|()| out.flush())
+        && error.kind() != std::io::ErrorKind::BrokenPipe
+        && !OUTPUT_IS_LOST.swap(true, Ordering::Relaxed)
+    {
+        print_error(&format!("cannot write to standard output: {error}"));
     }
+}
+
+/// Prints the whole output of a command that has succeeded.
+pub fn print_result(text: &str) -> ExitCode {
+    print_stdout(text);
+    ExitCode::SUCCESS
+}
+
+/// Returns the exit code of the process, given that of its command.
+pub fn exit_code(code: ExitCode) -> ExitCode {
+    let is_lost = OUTPUT_IS_LOST.load(Ordering::Relaxed);
+    if is_lost && code == ExitCode::SUCCESS { ExitCode::FAILURE } else { code }
 }
 
 /// Writes an error message for the user to standard error.

@@ -100,3 +100,16 @@ async fn versions_are_printed_as_json_and_unknown_arguments_are_still_ignored() 
         assert_eq!((code, &out), (0, &plain), "{flags}");
     }
 }
+
+#[tokio::test]
+async fn a_command_whose_output_cannot_be_written_fails_and_says_why() {
+    let shell = Shell::new();
+    for line in ["version", "help", "backup keygen key"] {
+        let full = std::fs::File::options().write(true).open("/dev/full").expect("Linux has it");
+        let child = shell.command(line).stdout(full).stderr(std::process::Stdio::piped()).spawn();
+        let output = child.expect("it starts").wait_with_output().await.expect("it ends");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{line}: {errors}");
+        assert_lines(&errors, &["cannot write to standard output: No space left on device"]);
+    }
+}

@@ -143,9 +143,13 @@ async fn scheduler_serves_metrics_and_uses_its_lease_namespace_and_tls_version()
     let monitor = cluster.kubectl.as_user(port, "monitor", &format!("{{token: {MANAGER}}}"));
     monitor.until("get --raw /metrics", "engram_controllers_up{controller=\"scheduler\"} 1").await;
 
-    let client = rustls::ClientConfig::builder_with_protocol_versions(&[&rustls::version::TLS12])
-        .with_root_certificates(rustls::RootCertStore::empty())
-        .with_no_client_auth();
+    let client = rustls::ClientConfig::builder_with_provider(
+        rustls::crypto::aws_lc_rs::default_provider().into(),
+    )
+    .with_protocol_versions(&[&rustls::version::TLS12])
+    .expect("a version")
+    .with_root_certificates(rustls::RootCertStore::empty())
+    .with_no_client_auth();
     let handshake = connect_tls(client, "localhost", port).await;
     let error = handshake.expect_err("TLS 1.2 is off").to_string();
     assert!(error.contains("received fatal alert"), "{error}");

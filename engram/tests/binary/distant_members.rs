@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use proto::etcdserverpb as pb;
-use rand::RngCore as _;
+use rand::Rng as _;
 use rustix::process::Signal;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tempfile::TempDir;

@@ -13,6 +13,7 @@ use hyper::body::Bytes;
 use hyper_util::rt::TokioIo;
 use kubernetes_harness::sides::TOKEN;
 use kubernetes_harness::webhook_server::{Reply, WebhookIdentity, WebhookServer};
+use rig::sockets::client_builder;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 
@@ -47,7 +48,7 @@ impl MeasuredServer {
         let child = taskset.spawn().expect("taskset runs");
         let api = Server::once_logged(child, rig.port, "ready to serve").await;
         let roots = load_roots(&rig.cert_dir()["ca.crt"]);
-        let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let tls = client_builder().with_root_certificates(roots).with_no_client_auth();
         Self { api, tls, _rig: rig }
     }
 

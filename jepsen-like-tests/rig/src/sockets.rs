@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use credentials::{ServerTrust, TrustedCertificates, pem};
 use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore, ServerConfig, WantsVerifier};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
@@ -53,18 +54,35 @@ pub fn client_config(cas: Option<&str>, user: Option<&Pair>) -> ClientConfig {
         None => ServerTrust::anyone(provider),
         Some(cas) => ServerTrust::from_cas(provider, TrustedCertificates::new(&cas)),
     };
-    let builder =
-        ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(trust));
+    let builder = client_builder().dangerous().with_custom_certificate_verifier(Arc::new(trust));
     match user {
         None => builder.with_no_client_auth(),
         Some(pair) => builder.with_client_cert_resolver(load_identity(pair)),
     }
 }
 
+/// Starts the TLS settings of a client, with the default versions and ciphers.
+pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    let builder = ClientConfig::builder_with_provider(default_provider().into());
+    builder.with_safe_default_protocol_versions().expect("the provider supports them")
+}
+
+/// Starts the TLS settings of a mock server, with the default versions and ciphers.
+pub fn server_builder() -> ConfigBuilder<ServerConfig, WantsVerifier> {
+    let builder = ServerConfig::builder_with_provider(default_provider().into());
+    builder.with_safe_default_protocol_versions().expect("the provider supports them")
+}
+
+/// Starts a verifier of the client certificates that the CAs in a PEM text have issued.
+#[must_use]
+pub fn client_verifier(cas: &str) -> ClientCertVerifierBuilder {
+    WebPkiClientVerifier::builder_with_provider(load_roots(cas).into(), default_provider().into())
+}
+
 /// Returns the TLS side of a mock server that requests no client certificate.
 #[must_use]
 pub fn tls_acceptor(pair: &Pair) -> TlsAcceptor {
-    let builder = ServerConfig::builder().with_no_client_auth();
+    let builder = server_builder().with_no_client_auth();
     Arc::new(builder.with_cert_resolver(load_identity(pair))).into()
 }
 

@@ -1,6 +1,5 @@
 #!/usr/bin/env bash
 # Runs seeds on a simulation that counts its lines, and reports the lines of consensus and of the member that never ran.
-# `make long PART=unsimulated` gets LLVM's tools first.
 #
 #   jepsen-like-tests/sim/coverage/run.sh SEEDS
 set -euo pipefail
@@ -9,7 +8,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd -P)
 cd "$here/../../.."
 . build/env.sh
 home=$ENGRAM_TARGET_DIR/sim-coverage
-llvm=$ENGRAM_CACHE/tools/llvm/bin
+llvm=$(rustc --print sysroot)/lib/rustlib/$(rustc --print host-tuple)/bin
+[ -x "$llvm/llvm-cov" ] || rustup component add llvm-tools
 simulation=$home/debug/engram-sim
 
 # Naming one small test gives every dependency the features that it has in `cargo test`, so both share their output.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use rand::{Rng as _, RngCore as _, SeedableRng as _};
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use crate::trace::fnv;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use jiff::Timestamp;
-use rand::RngCore as _;
+use rand::Rng as _;
 
 /// A source of wall-clock time.
 pub trait Clock: Send + Sync + 'static {

@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 /// Returns the SHA-256 hash in lower-case hexadecimal.
 pub fn sha256_hex(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns a detached HS256 JSON Web Signature, which omits its content. *Source*: RFC 7515,

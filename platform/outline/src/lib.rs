@@ -20,7 +20,7 @@ pub fn bodies(_arguments: TokenStream, item: TokenStream) -> TokenStream {
     let mut item = parse_macro_input!(item as ItemImpl);
     let bodies: Vec<ImplItemFn> = item.items.iter_mut().filter_map(take_body).collect();
     let signatures = bodies.iter().map(|body| &body.sig);
-    let implemented = item.trait_.as_ref().map(|(_, path, _)| path);
+    let implemented = item.trait_.as_ref().map(|(path, _)| path);
     let self_type = &item.self_ty;
     // Unlike inherent methods, those of a subtrait can name associated types as `Self::Stream`.
     TokenStream::from(quote! {

@@ -74,15 +74,12 @@ fn decode_marks(bytes: &[u8]) -> Option<BTreeMap<u64, DataMark>> {
         return None;
     }
     let rows = content.strip_prefix(&KNOWN_PEERS_MAGIC)?.strip_prefix(&[KNOWN_PEERS_VERSION])?;
-    let chunks = rows.chunks_exact(KNOWN_PEER_BYTES);
-    if !chunks.remainder().is_empty() {
-        return None;
-    }
-    let row = |row: &[u8]| {
+    let (rows, []) = rows.as_chunks() else { return None };
+    let row = |row: &[u8; KNOWN_PEER_BYTES]| {
         let (member, mark) = row.split_first_chunk::<8>()?;
         Some((u64::from_be_bytes(*member), DataMark(mark.try_into().ok()?)))
     };
-    chunks.map(row).collect()
+    rows.iter().map(row).collect()
 }
 
 /// Rejects a start from a data directory that the cluster has rejected before.

@@ -313,7 +313,9 @@ mod tests {
         for (text, number) in [
             ("8.589934592e+09", "8589934592"),
             ("0x80000000", "2147483648"),
+            ("0X1F", "31"),
             ("0100", "64"),
+            ("08", "8"),
             ("1_000", "1000"),
             ("100.0", "100"),
         ] {
@@ -321,6 +323,7 @@ mod tests {
             assert_eq!(values, [("quota-backend-bytes", number.to_owned())], "{text}");
             assert!(warnings.is_empty(), "{warnings:?}");
         }
+        read(b"initial-cluster-token: 18446744073709551616").expect("a token may be any number");
         let invalid = read(b"quota-backend-bytes: 0.5").expect_err("half a byte");
         assert!(invalid.text.contains("quota-backend-bytes must be a whole number"), "{invalid}");
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use http::Request;
 use parking_lot::Mutex;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 

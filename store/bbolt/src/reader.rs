@@ -148,7 +148,8 @@ impl<S: ByteSource> Database<S> {
         }
         // Compat: a count of 65,535 means that the real count is the first number in the page.
         let long = header.count == u16::MAX;
-        let mut numbers = page[HEADER_BYTES..].chunks_exact(8).map(|n| page::u64_at(n, 0));
+        let mut numbers =
+            page[HEADER_BYTES..].as_chunks::<8>().0.iter().map(|n| page::u64_at(n, 0));
         let count = match long {
             true => numbers.next(),
             false => Some(u64::from(header.count)),

@@ -1,11 +1,12 @@
 //! A multi-threaded stress test with a writer that never waits, readers of different speeds, and
 //! short-lived watchers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::support::{self, Ledger, Op, all_from, key};
+use crate::support::{self, Ledger, Op, TestHub, all_from, key};
 use engram_watch::{Hub, Limits, WatchOutput};
 use tokio::sync::oneshot;
 
@@ -106,4 +107,29 @@ fn concurrent_watchers_miss_no_events_and_never_deadlock() {
     drop(stalled_output);
     let counters = hub.counters();
     assert_eq!((counters.streams, counters.watchers, counters.pending_bytes), (0, 0, 0));
+}
+
+/// Closes a stream with many watchers, and returns the number of distinct counts of watchers that
+/// another user of the hub's lock sees meanwhile.
+fn count_turns_during_close(watchers: usize) -> usize {
+    let test = TestHub::default();
+    let mut client = test.client();
+    for _ in 0..watchers {
+        client.create(key("a"));
+        client.read().expect("created");
+    }
+    let closing = thread::spawn(move || drop(client));
+    let mut seen = BTreeSet::new();
+    while !closing.is_finished() {
+        test.hub.published();
+        seen.insert(test.hub.counters().watchers);
+    }
+    seen.len()
+}
+
+#[test]
+fn a_closing_stream_lets_others_take_the_lock_after_each_slice() {
+    // The stream has 32 slices. A thread that loses its CPU misses turns, so one good round counts.
+    let turns = Vec::from_iter((0..10).map(|_| count_turns_during_close(32 * 256)));
+    assert!(turns.iter().any(|&it| it >= 28), "{turns:?}");
 }

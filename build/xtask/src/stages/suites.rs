@@ -106,7 +106,7 @@ pub(crate) const SUITES: &[Suite] = &[
         5,
         "ENGRAM_MODEL_BOUNDS=large build/linted.sh cargo test --workspace --test sim models::",
     ),
-    script("unsimulated lines", 20, "jepsen-like-tests/sim/coverage/run.sh 100").needs("llvm"),
+    script("unsimulated lines", 20, "jepsen-like-tests/sim/coverage/run.sh 100"),
     // Builds the simulation once more, from a copy of the source.
     Suite::new("planted bugs", 30, Runner::Xtask, "planted simulation"),
     store("metrics", 1, "metrics").needs("etcd, prometheus").whole_in_test(),

@@ -63,8 +63,8 @@ pub(crate) const BANS: &[Ban] = &[
         paths: &[
             "rand::rng",
             "rand::random",
-            "rand::thread_rng",
-            "rand::rngs::OsRng",
+            "rand::make_rng",
+            "rand::rngs::SysRng",
             "rand::rngs::ThreadRng",
             "getrandom",
             "std::collections::hash_map::RandomState",

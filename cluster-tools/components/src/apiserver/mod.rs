@@ -56,9 +56,9 @@ pub fn run(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args: Vec<String> = args.map(|arg| arg.to_string_lossy().into_owned()).collect();
     for arg in &args {
         match arg.as_str() {
-            "--help" | "-h" => return help::print_stdout(&crate::flags::help(USAGE, &TABLES)),
+            "--help" | "-h" => return help::print_result(&crate::flags::help(USAGE, &TABLES)),
             "--version" | "--version=true" | "--version=raw" => {
-                return help::print_stdout(&format!(
+                return help::print_result(&format!(
                     "Kubernetes {}\n",
                     apiserver::rest::KUBERNETES_VERSION
                 ));

@@ -146,7 +146,7 @@ pub fn run(args: impl Iterator<Item = OsString>, invoked_as: CalledAs) -> ExitCo
             }
             _ => continue,
         };
-        return help::print_stdout(&text);
+        return help::print_result(&text);
     }
     let setup = match ControllersSetup::read(&args, invoked_as) {
         Ok(setup) => setup,

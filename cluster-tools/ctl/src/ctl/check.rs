@@ -14,7 +14,7 @@ use futures::future::join_all;
 use indicatif::{ProgressBar, ProgressStyle};
 use proto::etcdserverpb as pb;
 use proto::key_range::prefix_end;
-use rand::Rng as _;
+use rand::RngExt as _;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
 use tokio::signal::unix::{SignalKind, signal};
 

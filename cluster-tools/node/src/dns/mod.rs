@@ -7,7 +7,6 @@ mod corefile;
 pub(super) mod process;
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::fs;
 use std::net::{IpAddr, TcpListener};
 use std::path::Path;
@@ -70,7 +69,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Keeps CoreDNS running and current. CoreDNS continues when the future is dropped.
-    pub(super) async fn run(mut self) -> Infallible {
+    pub(super) async fn run(mut self) -> ! {
         let log = self.host.path("logs/coredns.log");
         let mut wanted = None;
         let mut fetch_at = Instant::now();
@@ -226,7 +225,7 @@ async fn set_service_address(address: Option<&str>) -> Result<()> {
 }
 
 /// Serves the pods of the previous run while the node waits for its cluster.
-pub(super) async fn serve_adopted_pods(host: &NodeHost) -> Infallible {
+pub(super) async fn serve_adopted_pods(host: &NodeHost) -> ! {
     // A node usually reaches its cluster by then, and starts a resolver that knows its Services.
     sleep(CHECK_INTERVAL).await;
     let had_resolver =

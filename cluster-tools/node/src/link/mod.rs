@@ -7,7 +7,6 @@ mod renewal;
 mod servers;
 
 use std::collections::HashMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -90,15 +89,15 @@ impl ClusterLink {
     }
 
     /// Follows the cluster's servers, CAs and certificates until the future is dropped.
-    pub(super) async fn maintain(&self, programs: ProgramControl) -> Result<Infallible> {
+    pub(super) async fn maintain(&self, programs: ProgramControl) -> Result<!> {
         let api = self.connect(None).await?;
         let renewal = renewal::Renewal { link: self, api: &api, programs };
-        Ok(tokio::select! {
+        tokio::select! {
             never = self.follow_servers(&api) => never,
             never = renewal.follow_client_certificate() => never,
             never = renewal.follow_restores() => never,
             never = renewal.follow_cas() => never,
-        })
+        }
     }
 
     /// Returns a client for one server, or else for the balancer.
@@ -124,7 +123,7 @@ impl ClusterLink {
         self.host.write(DIRECT_KUBECONFIG, &direct.kubeconfig(&copies_user(&self.host))).map(drop)
     }
 
-    async fn follow_servers(&self, api: &ClusterApi) -> Infallible {
+    async fn follow_servers(&self, api: &ClusterApi) -> ! {
         let mut known = self.servers_at_start.clone();
         let (mut probed, mut _probes, mut rounds) = (None, JoinSet::new(), HashMap::new());
         loop {

@@ -3,7 +3,6 @@
 //! The kubelet renews its certificates before they expire. It reads its CAs only at its start, and
 //! does not notice that another CA now signs, so this module handles a CA rotation for it.
 
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -39,7 +38,7 @@ pub(super) struct Renewal<'a> {
 
 impl Renewal<'_> {
     /// Copies each new client certificate for the other programs, and makes them use it in time.
-    pub(super) async fn follow_client_certificate(&self) -> Infallible {
+    pub(super) async fn follow_client_certificate(&self) -> ! {
         let host = &self.link.host;
         let mut oldest_end = i64::MAX;
         loop {
@@ -58,7 +57,7 @@ impl Renewal<'_> {
     }
 
     /// Follows the published CAs, and replaces or reports a certificate that no longer works.
-    pub(super) async fn follow_cas(&self) -> Infallible {
+    pub(super) async fn follow_cas(&self) -> ! {
         let (mut applied, mut checked_at, mut reported_at) = (None, Instant::now(), None);
         loop {
             let cas = self.link.published.borrow().clone();
@@ -79,7 +78,7 @@ impl Renewal<'_> {
 
     /// Registers the node again after a restore to a time before it had joined. At other times, a
     /// deleted Node stays deleted, as in Kubernetes.
-    pub(super) async fn follow_restores(&self) -> Infallible {
+    pub(super) async fn follow_restores(&self) -> ! {
         let mut checked = None;
         loop {
             let epoch = *self.link.epoch.borrow();

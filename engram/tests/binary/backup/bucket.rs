@@ -10,7 +10,7 @@ use proto::etcdserverpb as pb;
 use rand::distr::{Alphanumeric, SampleString as _};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use services::etcdserverpb::kv_client::KvClient;
 use services::etcdserverpb::lease_client::LeaseClient;
 use services::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -173,7 +173,7 @@ async fn check_restores(
         "one range without a gap"
     );
 
-    for live in hashes.choose_multiple(&mut random, 100) {
+    for live in hashes.sample(&mut random, 100) {
         let revision = live.hash_revision;
         shell
             .ok(&format!(

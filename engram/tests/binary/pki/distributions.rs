@@ -96,7 +96,7 @@ async fn check(distribution: &str, more_apiserver_flags: &str) -> String {
     }
     for (program, port) in running.iter().rev() {
         for path in ["/healthz", "/livez", "/readyz"] {
-            let user = Some(&admin).filter(|_| *port == rig.port);
+            let user = (*port == rig.port).then_some(&admin);
             let (code, _) = Client::connect(*port, None, user).await.get(path).await;
             assert_eq!(code, 200, "{path}: {}", program.tail());
         }

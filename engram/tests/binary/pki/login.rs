@@ -13,10 +13,9 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use rig::sockets::{client_verifier, server_builder};
 use rig::x509::{Issuer, cn};
 use rustix::process::Signal;
-use rustls::ServerConfig;
-use rustls::server::WebPkiClientVerifier;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -157,9 +156,9 @@ impl LoginRig {
 }
 
 pub(super) fn acceptor(ca: &Issuer) -> TlsAcceptor {
-    let clients = WebPkiClientVerifier::builder(load_roots(&ca.pair.certificate).into());
+    let clients = client_verifier(&ca.pair.certificate);
     let clients = clients.allow_unauthenticated().build().expect("a CA");
-    let builder = ServerConfig::builder().with_client_cert_verifier(clients);
+    let builder = server_builder().with_client_cert_verifier(clients);
     Arc::new(builder.with_cert_resolver(load_identity(&ca.issue(&[cn("mock")])))).into()
 }
 

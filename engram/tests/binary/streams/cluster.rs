@@ -7,8 +7,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use rustls::ServerConfig;
-use rustls::server::WebPkiClientVerifier;
+use rig::sockets::{client_verifier, server_builder};
 use serde_json::{Value, json};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role;
@@ -47,10 +46,10 @@ impl MockCluster {
         rig.write("tokens", "admin,admin,1,system:masters\njoe,joe,2\n");
         rig.write("policy", "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Request}]");
         let api = rig.apiserver(FLAGS).await;
-        let clients = WebPkiClientVerifier::builder(load_roots(ca.pem()).into()).build();
+        let clients = client_verifier(ca.pem()).build();
         let files =
             ca.sign("kubelet", &CertificateSpec { hosts, ..CertificateSpec::local("n", 2) });
-        let server = ServerConfig::builder()
+        let server = server_builder()
             .with_client_cert_verifier(clients.expect("a CA"))
             .with_cert_resolver(load_identity(&files.pair));
         let address = std::net::SocketAddr::new(hosts[0].parse().expect("an address"), 0);

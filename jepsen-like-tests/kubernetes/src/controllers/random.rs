@@ -4,7 +4,7 @@
 //! Invariant: each action waits for the state that must result from it, so that the upstream
 //! controllers always end in the same state, after creating the same number of pods.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 //!
 //! Invariant: the generated requests depend only on the seed.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 

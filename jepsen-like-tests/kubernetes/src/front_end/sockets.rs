@@ -11,10 +11,8 @@ use futures::StreamExt as _;
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use rig::sockets::{load_identity, load_roots};
+use rig::sockets::{client_verifier, load_identity, server_builder};
 use rig::x509::{DAY, Issuer, Pair, now};
-use rustls::ServerConfig;
-use rustls::server::WebPkiClientVerifier;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -53,9 +51,8 @@ impl Certificates {
 
     /// Returns the TLS settings of a server with this name, which needs a client certificate.
     pub(crate) fn build_acceptor(&self, name: &str) -> Result<TlsAcceptor> {
-        let roots = load_roots(&self.ca.pair.certificate);
-        let tls = ServerConfig::builder()
-            .with_client_cert_verifier(WebPkiClientVerifier::builder(roots.into()).build()?)
+        let tls = server_builder()
+            .with_client_cert_verifier(client_verifier(&self.ca.pair.certificate).build()?)
             .with_cert_resolver(load_identity(&self.chain(name)));
         Ok(Arc::new(tls).into())
     }

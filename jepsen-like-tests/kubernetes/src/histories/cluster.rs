@@ -6,7 +6,6 @@
 //! Must not know: when faults happen.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -167,7 +166,7 @@ impl<'a> Cluster<'a> {
 
     /// Reports and restarts processes that exit, and notices when an API server becomes ready.
     /// Returns only on an error.
-    pub(super) async fn supervise(&self) -> Result<Infallible> {
+    pub(super) async fn supervise(&self) -> Result<!> {
         let clients = Vec::from_iter((0..SERVERS).map(|server| self.round.client(server)));
         loop {
             pause::pause(SUPERVISION_INTERVAL).await;

@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::SliceRandom as _;
 use rand_chacha::ChaCha8Rng;
 use rig::link::Direction;

@@ -5,7 +5,6 @@
 //! Must not know: which members are running; it tries them in turn.
 
 use std::cell::RefCell;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -45,7 +44,7 @@ impl Gateway {
     }
 
     /// Appends each change of the store to the round's history. Returns only on an error.
-    pub(super) async fn follow(&self, round: &Round) -> Result<Infallible> {
+    pub(super) async fn follow(&self, round: &Round) -> Result<!> {
         let mut member = 0;
         loop {
             member = (member + 1) % self.ports.len();
@@ -71,7 +70,7 @@ impl Gateway {
     }
 
     /// Keeps reading the store's revision, for [`Self::ceiling`].
-    pub(super) async fn probe(&self, round: &Round) -> Result<Infallible> {
+    pub(super) async fn probe(&self, round: &Round) -> Result<!> {
         let mut member = 0;
         loop {
             let began = round.now();

@@ -74,7 +74,7 @@ impl Plugin for NodeRestriction {
         object: &mut Value,
     ) -> Result<(), Status> {
         let (user, object) = (&request.context.user, &*object);
-        let new = Some(object).filter(|_| request.operation != AdmissionOperation::Delete);
+        let new = (request.operation != AdmissionOperation::Delete).then_some(object);
         let checked = match node_of(user).unwrap_or_default() {
             "" => Err(format!("could not determine node from user {}", quoted(&user.name)).into()),
             name => RequestingNode { name, cluster, request, new }.check(),

@@ -42,7 +42,7 @@ impl<'a> AdmissionRequest<'a> {
         object: &'a Value,
         phase: Phase,
     ) -> Self {
-        let new = Some(object).filter(|_| attributes.operation != AdmissionOperation::Delete);
+        let new = (attributes.operation != AdmissionOperation::Delete).then_some(object);
         let hides_version = phase == Phase::Mutating && attributes.context.omits_version;
         Self { cluster, attributes, new, hides_version }
     }

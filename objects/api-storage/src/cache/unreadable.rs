@@ -59,8 +59,7 @@ impl SharedCache {
     /// KMS plugin recovered.
     pub(super) async fn can_decrypt_again(&self) -> bool {
         let sample = self.with_state(|state| {
-            let sample =
-                state.undecryptable().choose_multiple(&mut rand::rng(), DECRYPT_RETRIES_MAX);
+            let sample = state.undecryptable().sample(&mut rand::rng(), DECRYPT_RETRIES_MAX);
             Vec::from_iter(sample.into_iter().cloned())
         });
         for error in sample {

@@ -5,13 +5,14 @@
 
 use aes::{Aes128, Aes192, Aes256};
 use aes_gcm::aead::consts::U12;
-use aes_gcm::aead::generic_array::GenericArray;
-use aes_gcm::{AeadInPlace, AesGcm, KeyInit, aead};
+use aes_gcm::{AeadInOut, AesGcm, KeyInit, aead};
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, BlockEncryptMut, KeyIvInit};
+use cbc::cipher::{
+    BlockCipherDecrypt, BlockCipherEncrypt, BlockModeDecrypt, BlockModeEncrypt, KeyIvInit,
+};
 use cbc::{Decryptor, Encryptor};
-use crypto_secretbox::XSalsa20Poly1305;
-use rand::RngCore as _;
+use crypto_secretbox::{AeadInPlace as _, KeyInit as _, XSalsa20Poly1305};
+use rand::Rng as _;
 
 /// The AES block size. *Units*: bytes.
 const BLOCK: usize = 16;
@@ -36,13 +37,13 @@ pub(super) trait AeadCipher: Send + Sync {
     fn open(&self, nonce: &[u8], path: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error>;
 }
 
-impl<A: AeadInPlace + Send + Sync> AeadCipher for A {
+impl<A: AeadInOut + Send + Sync> AeadCipher for A {
     fn seal(&self, nonce: &[u8], path: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error> {
-        self.encrypt_in_place(GenericArray::from_slice(nonce), path, value)
+        self.encrypt_in_place(nonce.try_into().map_err(|_| aead::Error)?, path, value)
     }
 
     fn open(&self, nonce: &[u8], path: &[u8], value: &mut Vec<u8>) -> Result<(), aead::Error> {
-        self.decrypt_in_place(GenericArray::from_slice(nonce), path, value)
+        self.decrypt_in_place(nonce.try_into().map_err(|_| aead::Error)?, path, value)
     }
 }
 
@@ -54,7 +55,7 @@ pub(super) enum Cipher {
     /// AES-CBC, which does not authenticate the value.
     Cbc(Vec<u8>),
     /// XSalsa20 with Poly1305, which does not bind the value to its storage path.
-    Secretbox(Box<dyn AeadCipher>),
+    Secretbox(XSalsa20Poly1305),
 }
 
 impl std::fmt::Debug for Cipher {
@@ -71,9 +72,9 @@ impl Cipher {
     /// Creates an AES-GCM cipher. Returns `None` unless the key is 16, 24 or 32 bytes long.
     pub(super) fn gcm(key: &[u8]) -> Option<Self> {
         let cipher: Box<dyn AeadCipher> = match key.len() {
-            16 => Box::new(AesGcm::<Aes128, U12>::new(GenericArray::from_slice(key))),
-            24 => Box::new(AesGcm::<Aes192, U12>::new(GenericArray::from_slice(key))),
-            32 => Box::new(AesGcm::<Aes256, U12>::new(GenericArray::from_slice(key))),
+            16 => Box::new(AesGcm::<Aes128, U12>::new_from_slice(key).ok()?),
+            24 => Box::new(AesGcm::<Aes192, U12>::new_from_slice(key).ok()?),
+            32 => Box::new(AesGcm::<Aes256, U12>::new_from_slice(key).ok()?),
             _ => return None,
         };
         Some(Self::Gcm(cipher))
@@ -86,8 +87,7 @@ impl Cipher {
 
     /// Creates an XSalsa20-Poly1305 cipher. Returns `None` unless the key is 32 bytes long.
     pub(super) fn secretbox(key: &[u8]) -> Option<Self> {
-        let cipher = XSalsa20Poly1305::new_from_slice(key).ok()?;
-        Some(Self::Secretbox(Box::new(cipher)))
+        XSalsa20Poly1305::new_from_slice(key).ok().map(Self::Secretbox)
     }
 
     /// Returns the length of the random nonce at the start of an encrypted value. *Units*: bytes.
@@ -106,7 +106,9 @@ impl Cipher {
         let mut sealed = value.to_vec();
         let done = match self {
             Self::Gcm(cipher) => cipher.seal(&nonce, path.as_bytes(), &mut sealed),
-            Self::Secretbox(cipher) => cipher.seal(&nonce, b"", &mut sealed),
+            Self::Secretbox(cipher) => {
+                cipher.encrypt_in_place(nonce[..].into(), b"", &mut sealed).map_err(|_| aead::Error)
+            }
             Self::Cbc(key) => {
                 sealed = match key.len() {
                     16 => seal_blocks::<Aes128>(key, &nonce, value),
@@ -128,7 +130,9 @@ impl Cipher {
         let mut value = sealed.to_vec();
         let opened = match self {
             Self::Gcm(cipher) => cipher.open(nonce, path.as_bytes(), &mut value),
-            Self::Secretbox(cipher) => cipher.open(nonce, b"", &mut value),
+            Self::Secretbox(cipher) => {
+                cipher.decrypt_in_place(nonce.into(), b"", &mut value).map_err(|_| aead::Error)
+            }
             Self::Cbc(_) if !sealed.len().is_multiple_of(BLOCK) => return Err(OpenError::Blocks),
             Self::Cbc(key) => {
                 let value = match key.len() {
@@ -145,18 +149,18 @@ impl Cipher {
 
 fn seal_blocks<A>(key: &[u8], iv: &[u8], value: &[u8]) -> Vec<u8>
 where
-    A: BlockCipher + BlockEncryptMut + cbc::cipher::KeyInit,
+    A: BlockCipherEncrypt + KeyInit,
 {
     let cipher = Encryptor::<A>::new_from_slices(key, iv).expect("both have their lengths");
-    cipher.encrypt_padded_vec_mut::<Pkcs7>(value)
+    cipher.encrypt_padded_vec::<Pkcs7>(value)
 }
 
 fn open_blocks<A>(key: &[u8], iv: &[u8], sealed: &[u8]) -> Option<Vec<u8>>
 where
-    A: BlockCipher + BlockDecryptMut + cbc::cipher::KeyInit,
+    A: BlockCipherDecrypt + KeyInit,
 {
     let cipher = Decryptor::<A>::new_from_slices(key, iv).expect("both have their lengths");
-    cipher.decrypt_padded_vec_mut::<Pkcs7>(sealed).ok()
+    cipher.decrypt_padded_vec::<Pkcs7>(sealed).ok()
 }
 
 #[cfg(test)]

@@ -233,7 +233,6 @@ impl StorageWatch {
     }
 
     /// Splits the watch into its stream of batches and its function for progress requests.
-    #[must_use]
     pub fn into_parts(self) -> WatchingParts {
         (self.batches, self.request_progress)
     }

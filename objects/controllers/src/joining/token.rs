@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use credentials::digest::sha256_hex;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::api::ClusterEndpoint;
 

@@ -168,7 +168,7 @@ fn images_of(node: &Node) -> impl Iterator<Item = (&String, i64)> {
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //! Invariants: the value of an alias is counted against the limits before it is copied, and so is
 //! every value that is kept for an anchor. Loading recurses no deeper than `depth_max`.
 //!
-//! The loader reads events from serde-saphyr's parser instead of deserializing, because warnings
+//! The loader reads events from the parser instead of deserializing, because warnings
 //! name the line of a duplicate key, merge keys count as duplicates, and plain scalars must get the
 //! types that go-yaml gives them.
 
@@ -48,10 +48,8 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
         duplicates: Vec::new(),
         second_object_line: None,
     };
-    let value = match loader.next()? {
-        (Event::StreamEnd, _) => Value::Null,
-        (event, line) => loader.node(event, line)?,
-    };
+    let (event, line) = loader.next()?;
+    let value = loader.node(event, line)?;
     Ok(DecodedDocument {
         value,
         duplicates: loader.duplicates,
@@ -136,54 +134,39 @@ struct Anchor {
     depth: usize,
 }
 
-impl Loader<'_> {
+impl<'a> Loader<'a> {
     /// Returns the next event that is part of the document, with its line number.
-    fn next(&mut self) -> Result<(Event<'static>, usize), DecodeError> {
-        loop {
-            let (event, span) = match self.parser.next_event() {
-                None => return Ok((Event::StreamEnd, 0)),
-                Some(Ok(found)) => found,
-                Some(Err(error)) => {
-                    return Err(failure(yaml_errors::error_message(&error, self.text)));
+    fn next(&mut self) -> Result<(Event<'a>, usize), DecodeError> {
+        while let Some(found) = self.parser.next_event() {
+            let (event, span) =
+                found.map_err(|error| failure(yaml_errors::error_message(&error, self.text)))?;
+            match event {
+                Event::Anchor { anchor_id, name, .. } => {
+                    self.names.insert(anchor_id, name.into_owned());
                 }
-            };
-            let line = span.start.line();
-            let event = match event {
-                Event::Anchor(id, name) => {
-                    self.names.insert(id, name.into_owned());
-                    continue;
-                }
-                Event::Scalar(text, style, anchor, tag) => {
-                    let tag = tag.map(|tag| std::borrow::Cow::Owned(tag.into_owned()));
-                    Event::Scalar(text.into_owned().into(), style, anchor, tag)
-                }
-                Event::SequenceStart(style, anchor, _) => Event::SequenceStart(style, anchor, None),
-                Event::MappingStart(style, anchor, _) => Event::MappingStart(style, anchor, None),
-                Event::UnresolvedAlias(name) => Event::UnresolvedAlias(name.into_owned().into()),
-                Event::Alias(id) => Event::Alias(id),
-                Event::SequenceEnd => Event::SequenceEnd,
-                Event::MappingEnd => Event::MappingEnd,
-                Event::StreamEnd | Event::DocumentEnd => Event::StreamEnd,
-                _ => continue,
-            };
-            return Ok((event, line));
+                Event::StreamStart { .. } | Event::DocumentStart { .. } => {}
+                event => return Ok((event, span.start.line())),
+            }
         }
+        Ok((Event::stream_end(), 0))
     }
 
-    fn node(&mut self, event: Event<'static>, line: usize) -> Result<Value, DecodeError> {
+    fn node(&mut self, event: Event<'a>, line: usize) -> Result<Value, DecodeError> {
         let (nodes, objects, text_bytes) = (self.nodes, self.objects, self.text_bytes);
         self.count(1, 0)?;
         let (value, anchor) = match event {
-            Event::Alias(id) => return self.alias(id),
-            Event::UnresolvedAlias(name) => {
+            Event::Alias { anchor_id, .. } => return self.alias(anchor_id),
+            Event::UnresolvedAlias { name, .. } => {
                 return Err(failure(format_args!("unknown anchor '{name}' referenced")));
             }
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id, tag, .. } => {
                 self.count(0, text.len())?;
-                (scalar(&text, style, tag.as_deref())?, anchor)
+                (scalar(&text, style, tag.as_deref())?, anchor_id)
             }
-            Event::SequenceStart(_, anchor, _) => (self.nested(line, Self::sequence)?, anchor),
-            Event::MappingStart(_, anchor, _) => (self.nested(line, Self::mapping)?, anchor),
+            Event::SequenceStart { anchor_id, .. } => {
+                (self.nested(line, Self::sequence)?, anchor_id)
+            }
+            Event::MappingStart { anchor_id, .. } => (self.nested(line, Self::mapping)?, anchor_id),
             _ => (Value::Null, 0),
         };
         if anchor != 0 {
@@ -225,7 +208,9 @@ impl Loader<'_> {
         let mut items = Vec::new();
         loop {
             match self.next()? {
-                (Event::SequenceEnd | Event::StreamEnd, _) => return Ok(Value::Array(items)),
+                (Event::SequenceEnd { .. } | Event::StreamEnd { .. }, _) => {
+                    return Ok(Value::Array(items));
+                }
                 (event, line) => {
                     let item = self.node(event, line)?;
                     self.count_objects(usize::from(item.as_object().is_some_and(Map::is_empty)))?;
@@ -239,13 +224,15 @@ impl Loader<'_> {
         let mut object = Map::new();
         loop {
             let (event, line) = match self.next()? {
-                (Event::MappingEnd | Event::StreamEnd, _) => return Ok(Value::Object(object)),
+                (Event::MappingEnd { .. } | Event::StreamEnd { .. }, _) => {
+                    return Ok(Value::Object(object));
+                }
                 found => found,
             };
             self.count_objects(usize::from(object.is_empty()))?;
             let merges = matches!(
                 &event,
-                Event::Scalar(text, ScalarStyle::Plain, _, None) if text == "<<"
+                Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<"
             );
             let key = self.node(event, line)?;
             let (event, value_line) = self.next()?;
@@ -321,7 +308,7 @@ fn depth(value: &Value) -> usize {
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, DecodeError> {
     let kind = match tag {
-        None if style == ScalarStyle::Plain => ScalarKind::Untagged,
+        None if matches!(style, ScalarStyle::Plain { .. }) => ScalarKind::Untagged,
         None => ScalarKind::Text,
         Some(tag) => match (tag.handle(), tag.suffix()) {
             ("tag:yaml.org,2002:", suffix) => ScalarKind::from_suffix(suffix),

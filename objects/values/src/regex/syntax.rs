@@ -391,7 +391,7 @@ impl<'a> PatternReader<'a> {
 
     /// Translates a named class, such as `[:alpha:]`.
     fn named_class(&mut self, from: usize) -> PatternResult {
-        let rest = Some(&self.text[from + 2..]).filter(|_| from + 2 <= self.last_name_end);
+        let rest = (from + 2 <= self.last_name_end).then(|| &self.text[from + 2..]);
         let Some((inner, _)) = rest.and_then(|rest| rest.split_once(":]")) else {
             return self.push_range('['.into(), '['.into());
         };

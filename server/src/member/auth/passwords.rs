@@ -9,7 +9,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use proto::status::EtcdError;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::Semaphore;
 
 use crate::member::error::ServeError;

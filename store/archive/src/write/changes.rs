@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use proto::archive::TimelineHead;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::ClusterKeys;
 use super::follow::Follower;

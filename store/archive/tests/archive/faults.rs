@@ -10,7 +10,7 @@ use std::time::Duration;
 use engram_archive::*;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::model::*;
 

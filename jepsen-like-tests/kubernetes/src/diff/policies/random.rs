@@ -1,7 +1,7 @@
 //! Generates random admission policies, and random ConfigMaps that each match one mutating and one
 //! validating policy.
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
 

@@ -2,13 +2,12 @@
 //!
 //! These clients follow the store's history instead of a watch, so that they react at once.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::{join_all, ready};
 use futures::stream::{FuturesUnordered, Stream, StreamExt as _};
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use super::writes::{REVIEWED, describe_deletion};
@@ -52,7 +51,7 @@ impl Traffic<'_> {
     }
 
     /// Removes the clients' finalizer from each terminating object, after a random time.
-    pub(in crate::histories) async fn keep_releasing(&self) -> Result<Infallible> {
+    pub(in crate::histories) async fn keep_releasing(&self) -> Result<!> {
         let all = self.lasting.iter().chain(&self.passing);
         join_all(all.map(async |&collection| {
             let mut actor = self.actor(&format!("release {}", collection.key("")));

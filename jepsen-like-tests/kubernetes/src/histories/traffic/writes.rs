@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use futures::future::join_all;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 

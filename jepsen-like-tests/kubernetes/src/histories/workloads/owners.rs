@@ -1,6 +1,6 @@
 //! The workloads whose pods a controller creates: Deployments, StatefulSets, Jobs and CronJobs.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};
@@ -114,9 +114,7 @@ pub(super) fn evict(state: State<'_>, random: &mut ChaCha8Rng) -> Vec<UserReques
     let mut pods = state.list_pods_of("guarded");
     // A pod that is not ready yet can be evicted outside the budget, and would never get ready.
     pods.retain(|pod| is_ready(pod));
-    pods.choose_multiple(random, 2)
-        .map(|it| UserRequest::evict(state.namespace, name(it)))
-        .collect()
+    pods.sample(random, 2).map(|it| UserRequest::evict(state.namespace, name(it))).collect()
 }
 
 pub(super) fn run_plain_jobs(state: State<'_>, random: &mut ChaCha8Rng) -> Vec<UserRequest> {

@@ -1,6 +1,6 @@
 //! The workloads that compete for something scarce: CPU, host ports, devices and pod ranges.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use serde_json::{Value, json};

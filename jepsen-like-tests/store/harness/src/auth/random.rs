@@ -3,7 +3,7 @@
 
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::script::{add, add_without_password, delete, grant, put, range, revoke};

@@ -13,7 +13,7 @@ use checkers::finding::{Finding, Promise};
 use clap::ValueEnum;
 use futures::StreamExt as _;
 use proto::etcdserverpb::PutRequest;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use rig::partitions::Cut;
 use services::etcdserverpb::kv_client::KvClient;

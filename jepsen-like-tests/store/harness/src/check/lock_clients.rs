@@ -12,7 +12,7 @@ use std::time::Duration;
 use checkers::lease::LeaseRecord;
 use checkers::lock::LockHold;
 use proto::v3lockpb::{LockRequest, UnlockRequest};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use services::v3lockpb::lock_client::LockClient;
 use tokio::task::JoinHandle;

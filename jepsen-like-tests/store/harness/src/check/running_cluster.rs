@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail, ensure};
 use checkers::finding::Promise;
 use proto::etcdserverpb::{AuthenticateRequest, DeleteRangeRequest, RangeRequest};
-use rand::Rng as _;
+use rand::RngExt as _;
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::kv_client::KvClient;
 use tokio::signal::unix::{SignalKind, signal};

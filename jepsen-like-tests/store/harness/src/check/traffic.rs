@@ -15,7 +15,7 @@ use checkers::list_append::ListTransaction;
 use checkers::lock::LockHold;
 use checkers::watch_record::{KeyRange, WatchRecord};
 use proto::etcdserverpb::CompactionRequest;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::kv_client::KvClient;
 use tokio::sync::watch;

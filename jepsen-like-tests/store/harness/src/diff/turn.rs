@@ -18,7 +18,7 @@ use proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest,
 };
 use proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::call::{ADDED, DiffCall, MEMBER};

@@ -13,7 +13,7 @@ mod replace;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 
 pub(crate) use replace::replace_member;

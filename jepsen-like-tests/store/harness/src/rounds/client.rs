@@ -20,7 +20,7 @@ use checkers::effects::FailedWrite;
 use checkers::history::{ClientAction, Operation, ReadValue};
 use proto::etcdserverpb::PutRequest;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tokio::task::JoinHandle;
 use tonic::Status;
@@ -54,7 +54,11 @@ const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// A third of the padding repeats, so that a server stores and sends it compressed.
 static PADDING: LazyLock<Bytes> = LazyLock::new(|| {
     let text = random_text(&mut ChaCha8Rng::seed_from_u64(0), LARGE_BYTES.end);
-    text.chunks_exact(200).flat_map(|part| [part, &part[..100]].concat()).collect()
+    text.as_chunks::<200>()
+        .0
+        .iter()
+        .flat_map(|part| [part.as_slice(), &part[..100]].concat())
+        .collect()
 });
 
 /// The requests of some clients, with their results.

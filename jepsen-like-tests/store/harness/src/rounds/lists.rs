@@ -19,7 +19,7 @@ use proto::etcdserverpb::request_op::Request as Op;
 use proto::etcdserverpb::response_op::Response as OpResponse;
 use proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 use proto::mvccpb::KeyValue;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::kv_client::KvClient;
 use tokio::task::JoinHandle;

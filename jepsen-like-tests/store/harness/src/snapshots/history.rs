@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde_json::Value;
 use services::etcdserverpb::kv_client::KvClient;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use proto::etcdserverpb as pb;
 use proto::etcdserverpb::request_op::Request as Op;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use services::etcdserverpb::auth_client::AuthClient;
 use services::etcdserverpb::kv_client::KvClient;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rand::Rng as _;
+use rand::RngExt as _;
 use store::{AppliedBatch, AuthEffect, Response};
 
 use crate::clock::Clock;

@@ -78,7 +78,7 @@ impl HttpService for Transport {
         self.exchange(request, Duration::from_secs_f64(upload_s)).await.map_err(|error| {
             let count_down = |left: u32| left.checked_sub(1);
             let left =
-                self.retries_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
+                self.retries_left.try_update(Ordering::Relaxed, Ordering::Relaxed, count_down);
             // The client retries the first kind for every method, and never the second. Each
             // request of an archive is safe to repeat.
             let kind = if left.is_ok() { HttpErrorKind::Request } else { HttpErrorKind::Unknown };

@@ -5,7 +5,7 @@
 
 use anyhow::Result;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage as _, Value as Field};
-use rand::{Rng, SeedableRng as _};
+use rand::{RngExt, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::paths;
