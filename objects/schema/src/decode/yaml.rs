@@ -30,6 +30,7 @@ pub(super) fn read(bytes: &[u8], limits: Limits) -> Result<DecodedDocument, Deco
     let mut options = Options::default();
     options.emit_anchor_events = true;
     options.emit_unresolved_aliases = true;
+    options.block_scalar_eof_without_line_feed = true;
     options.flow_nesting_limit = limits.depth_max;
     options.block_nesting_limit = limits.depth_max;
     let mut loader = Loader {
@@ -232,7 +233,8 @@ impl<'a> Loader<'a> {
             self.count_objects(usize::from(object.is_empty()))?;
             let merges = matches!(
                 &event,
-                Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. } if value == "<<"
+                Event::Scalar { value, style: ScalarStyle::Plain { .. }, tag: None, .. }
+                    if value == "<<"
             );
             let key = self.node(event, line)?;
             let (event, value_line) = self.next()?;

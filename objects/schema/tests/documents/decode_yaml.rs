@@ -246,3 +246,18 @@ proptest! {
         prop_assert_eq!(yaml(text.as_bytes(), Limits::default()).expect("YAML"), as_json);
     }
 }
+
+/// The expected values are those of `sigs.k8s.io/yaml` 1.6.0.
+#[test]
+fn a_block_scalar_at_the_end_of_the_input_gains_no_line_break() {
+    for (text, expected) in [
+        ("a: |\n  x", "x"),
+        ("a: |+\n  x", "x"),
+        ("a: >\n  x\n  y", "x y"),
+        ("a: |\n  x\n", "x\n"),
+        ("a: |+\n  x\n  ", "x\n"),
+    ] {
+        let decoded = yaml(text.as_bytes(), Limits::default()).expect("YAML");
+        assert_eq!(decoded.value, json!({"a": expected}), "{text:?}");
+    }
+}
