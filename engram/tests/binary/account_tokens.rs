@@ -85,7 +85,8 @@ async fn forged_expired_and_foreign_tokens_are_rejected() {
     let (folder, dev, kubectl) = dev_cluster(&["--sim-nodes", "1"]).await;
     let pem = std::fs::read_to_string(folder.path().join("kubernetes/sa.key")).expect("the key");
     let own = SigningKey::from_pem(&pem).expect("a key");
-    let other = rcgen::KeyPair::generate().expect("made").serialize_pem();
+    let other =
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made").serialize_pem();
     let other = SigningKey::from_pem(&other).expect("a key");
     let uid = kubectl.ok("get serviceaccount default -o jsonpath={.metadata.uid}").await;
     let claims = |change: Value| {

@@ -40,7 +40,7 @@ fn listed(name: &str, number: u8) -> ListedServer {
 
 /// Requests a client certificate for a node with a token, and returns the hash of its key.
 async fn request(admin: &ClusterAdmin, token: &JoinToken, name: &str, node: &str) -> String {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let kubeconfig = admin.endpoint.kubeconfig(&json!({"token": token.bearer()}));
     let api = ClusterApi::new(&kubeconfig).await.expect("a client");
     let object = json!({"metadata": {"name": name}, "spec": {
@@ -106,10 +106,11 @@ async fn worker_gets_no_certificate_for_a_server_that_was_added_later() {
         let status = json!({"addresses": [{"type": "InternalIP", "address": address}]});
         let object = json!({"metadata": {"name": node}, "status": status});
         server.expect("admin POST /api/v1/nodes", &object, 201, "").await;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let object = json!({"metadata": {"name": node}, "spec": {
             "signerName": "kubernetes.io/kubelet-serving",
             "usages": ["digital signature", "server auth"],
-            "request": encode_request(node, &[node, address], &KeyPair::generate().expect("a key")),
+            "request": encode_request(node, &[node, address], &key),
         }});
         server.expect(&format!("system:node:{node} POST {REQUESTS}"), &object, 201, "").await;
     };

@@ -194,7 +194,7 @@ async fn start_server(
 async fn check_responses(program: &Path, folder: &Path) {
     let port = free_ports();
     let (_store, _) = start_dev(&folder.join("store"), port, &["--no-kubernetes"]).await;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let tokens = "a,admin,admin,system:masters\n";
     for (file, text) in [
         ("sa.key", key.serialize_pem().as_str()),

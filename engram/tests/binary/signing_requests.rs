@@ -15,7 +15,7 @@ async fn request_certificate(
     object: &str,
     [group, name, signer]: [&str; 3],
 ) -> (i32, String) {
-    let key = KeyPair::generate().expect("made");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made");
     std::fs::write(folder.join(format!("{object}.key")), key.serialize_pem()).expect("written");
     let request = to_base64(&signing_request(group, name, &[], &key));
     let manifest = format!(

@@ -97,6 +97,11 @@ fn with_signing_request(body: &str) -> Result<String> {
 /// Returns a signing request for a node's client certificate, encoded for `spec.request`.
 pub fn signing_request(node: &str) -> Result<String> {
     let user = format!("system:node:{node}");
-    let request = rig::x509::signing_request("system:nodes", &user, &[], &KeyPair::generate()?);
+    let request = rig::x509::signing_request(
+        "system:nodes",
+        &user,
+        &[],
+        &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?,
+    );
     Ok(STANDARD.encode(request))
 }

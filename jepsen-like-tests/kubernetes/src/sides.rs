@@ -302,7 +302,7 @@ pub fn start_api(
 fn service_account_key(folder: &Path) -> Result<PathBuf> {
     let path = folder.join("service-accounts.key");
     if !path.exists() {
-        let pair = rcgen::KeyPair::generate()?;
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         std::fs::write(path.with_extension("pub"), pair.public_key_pem())?;
         std::fs::write(&path, pair.serialize_pem())?;
     }

@@ -120,7 +120,7 @@ impl Pair {
         let hosts = ["127.0.0.1", "localhost"].map(str::to_owned);
         let mut params = CertificateParams::new(hosts).expect("valid names");
         params.distinguished_name.push(DnType::CommonName, common_name);
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         Self {
             certificate: params.self_signed(&key).expect("signed").pem(),
             key: key.serialize_pem(),
@@ -156,7 +156,7 @@ impl Issuer {
 
     /// Returns a root CA that is valid in a range of Unix times.
     pub fn valid_during(common_name: &str, validity: Range<i64>) -> Self {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let pair = Pair { certificate: String::new(), key: key.serialize_pem() };
         let mut ca = Issuer { name: name(&[cn(common_name)]), key, pair };
         ca.pair.certificate = ca.certify_ca(&ca, validity);
@@ -200,7 +200,7 @@ impl Issuer {
 
     /// Issues a certificate for 127.0.0.1 that is valid in a range of Unix times.
     pub fn issue_during(&self, subject: &[Vec<u8>], validity: Range<i64>) -> Pair {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let certificate = self.issue_for(subject, &key.subject_public_key_info(), validity);
         Pair { certificate, key: key.serialize_pem() }
     }
@@ -236,7 +236,7 @@ impl Issuer {
         if !hosts.is_empty() {
             extensions.extend(alternative_names(&[&Vec::from_iter(hosts.iter().flat_map(encode))]));
         }
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let subject = name(&[cn(common_name)]);
         let public = key.subject_public_key_info();
         let certificate = self.certify(serial, &subject, &public, validity, &extensions);

@@ -341,7 +341,7 @@ mod tests {
     const NOW: i64 = 1_800_000_000;
 
     fn authority() -> (Authority, Vec<u8>) {
-        let key = KeyPair::generate().expect("made");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made");
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.not_before = rcgen::date_time_ymd(2020, 1, 1);
@@ -358,7 +358,9 @@ mod tests {
         params.distinguished_name.push(DnType::OrganizationName, "dev");
         params.distinguished_name.push(DnType::CommonName, "joe");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let request = params.serialize_request(&KeyPair::generate().expect("made"));
+        let request = params.serialize_request(
+            &KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made"),
+        );
         let pem = request.expect("signed").pem().expect("a text");
         CertificateRequest::from_pem(pem.as_bytes()).expect("valid")
     }
@@ -422,10 +424,11 @@ mod tests {
 
     #[test]
     fn key_that_does_not_match_the_certificate_is_rejected() {
-        let key = KeyPair::generate().expect("made");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made");
         let params = CertificateParams::new(Vec::new()).expect("no names");
         let certificate = params.self_signed(&key).expect("signed").pem();
-        let other = KeyPair::generate().expect("made").serialize_pem();
+        let other =
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made").serialize_pem();
         let result = Authority::from_pem(&certificate, &other);
         assert!(matches!(result, Err(AuthorityError::KeyMismatch)));
     }

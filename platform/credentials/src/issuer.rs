@@ -41,7 +41,7 @@ pub struct KeyPair(rcgen::KeyPair);
 impl KeyPair {
     /// Generates an ECDSA key on the curve P-256.
     pub fn generate() -> Result<Self, IssuerError> {
-        Ok(Self(rcgen::KeyPair::generate()?))
+        Ok(Self(rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?))
     }
 
     /// Reads the first private key of a text. Returns `None` if there is no supported key.
@@ -157,6 +157,11 @@ fn new_params(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn generated_keys_are_on_the_curve_p_256() {
+        assert_eq!(KeyPair::generate().unwrap().0.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
 
     #[test]
     fn a_cross_certificate_repeats_the_exact_name_of_its_issuer() {

@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn private_key_and_public_key_pem_yield_the_same_key_id() {
-        let pair = rcgen::KeyPair::generate().expect("made");
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made");
         let key = SigningKey::from_pem(&pair.serialize_pem()).expect("a key");
         let both = format!("{}{}", pair.public_key_pem(), pair.serialize_pem());
         let read = PublicKey::read_all(&both).expect("two keys");

@@ -152,7 +152,7 @@ mod tests {
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::OrganizationName, "dev");
         params.distinguished_name.push(DnType::CommonName, "joe");
-        let key = KeyPair::generate().expect("made");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made");
         params.serialize_request(&key).expect("signed").pem().expect("a text")
     }
 

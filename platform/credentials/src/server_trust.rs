@@ -111,7 +111,7 @@ mod tests {
 
     /// Creates a self-signed certificate for `name` that expires in `year`.
     fn self_signed_certificate(name: &str, year: i32) -> CertificateDer<'static> {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let mut wanted = CertificateParams::new(vec![name.to_owned()]).expect("a name");
         wanted.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         wanted.not_after = rcgen::date_time_ymd(year, 1, 1);

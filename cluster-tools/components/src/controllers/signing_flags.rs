@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     fn options(line: &str) -> Result<Options> {
-        let key = rcgen::KeyPair::generate().expect("made");
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("made");
         let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
         let certificate = params.self_signed(&key).expect("signed").pem();
         let folder = tempfile::tempdir().expect("a folder");

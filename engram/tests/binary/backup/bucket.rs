@@ -302,7 +302,11 @@ async fn a_large_store_is_restored_from_seaweedfs() {
 #[tokio::test]
 #[ignore = "needs rclone"]
 async fn a_large_store_is_restored_from_rclone_with_a_self_signed_certificate() {
-    let (shell, port, key) = (Shell::new(), free_ports(), rcgen::KeyPair::generate().unwrap());
+    let (shell, port, key) = (
+        Shell::new(),
+        free_ports(),
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     let mut wanted = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     // `openssl req -x509` marks its certificate as a CA.
     wanted.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

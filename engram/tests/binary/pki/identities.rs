@@ -32,7 +32,7 @@ async fn the_signer_signs_only_the_name_that_was_approved() {
         vec![cn(other), bmp(10, "system:nodes"), bmp(3, node)],
     ];
     for (index, subject) in subjects.iter().enumerate() {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         let request = request(&name(subject), &[], &key);
         assert_eq!(submit(&mut admin, &format!("r{index}"), KUBELET, &request).await.0, 201);
         let certificate = eventually("the request is signed", async || {
@@ -53,7 +53,7 @@ async fn signing_requests_with_hidden_or_unreadable_names_are_rejected() {
     let rig = Rig::start().await;
     let _server = rig.apiserver("").await;
     let mut admin = rig.admin().await;
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let with_subject = |first: Vec<u8>| request(&name(&[first, cn("joe")]), &[], &key);
     let with_extensions = |list: &[&[u8]]| request(&name(&[cn("joe")]), list, &key);
     let host = alternative_names(&[b"\x82\x01a"]);

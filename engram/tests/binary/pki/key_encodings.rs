@@ -25,7 +25,8 @@ fn encodings(ca: &Issuer) -> Vec<(&'static str, String)> {
     let algorithm = b"\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01\x01\x05\x00";
     let rsa_pkcs8 = der(0x30, &[b"\x02\x01\x00", algorithm, &der(4, &[pkcs1.secret_der()])]);
     let rsa_pkcs8 = pem::encode("PRIVATE KEY", &rsa_pkcs8);
-    let pkcs8 = KeyPair::generate().expect("a key").serialize_pem();
+    let pkcs8 =
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem();
     let sec1 = pem::encode_private_key(&pem::private_key(pkcs8.as_bytes()).expect("a key"));
     let parameters = pem::encode("EC PARAMETERS", b"\x06\x08\x2a\x86\x48\xce\x3d\x03\x01\x07");
     let (of_rsa, of_ec) = (certify(RSA), certify(&pkcs8));

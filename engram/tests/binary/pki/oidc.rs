@@ -21,7 +21,12 @@ struct Provider {
 }
 
 fn new_key() -> SigningKey {
-    SigningKey::from_pem(&rcgen::KeyPair::generate().expect("a key").serialize_pem()).expect("PEM")
+    SigningKey::from_pem(
+        &rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .expect("a key")
+            .serialize_pem(),
+    )
+    .expect("PEM")
 }
 
 impl Provider {

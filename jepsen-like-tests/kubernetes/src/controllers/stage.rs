@@ -57,7 +57,8 @@ const SCHEDULER_CONFIGS: [&str; 3] =
 static ROOT_CA: LazyLock<(String, String)> = LazyLock::new(|| {
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
-    let key = rcgen::KeyPair::generate().expect("the system has random numbers");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .expect("the system has random numbers");
     (params.self_signed(&key).expect("the defaults are valid").pem(), key.serialize_pem())
 });
 

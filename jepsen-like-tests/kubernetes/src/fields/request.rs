@@ -197,7 +197,7 @@ fn collection(resource: &ResourceFacts, namespace: &str) -> String {
 }
 
 fn generate_credentials() -> Result<[(&'static str, String); 4], rcgen::Error> {
-    let key = rcgen::KeyPair::generate()?;
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let mut params = rcgen::CertificateParams::default();
     let request = params.serialize_request(&key)?;
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);

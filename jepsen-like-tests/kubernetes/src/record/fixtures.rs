@@ -36,7 +36,8 @@ impl CaseFixtures {
             variables: HashMap::new(),
             webhook_ca: String::from_utf8(STANDARD.decode(&identity.ca_bundle)?)?,
             authorities: ["users", "proxies", "strangers"].map(|it| (it, Issuer::new(it))).into(),
-            issuer_key: rcgen::KeyPair::generate()?.serialize_pem(),
+            issuer_key: rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?
+                .serialize_pem(),
             fingerprint: None,
         };
         let url = fixtures.webhook.url();

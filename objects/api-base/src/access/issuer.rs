@@ -229,7 +229,7 @@ mod tests {
     use super::*;
 
     fn key() -> String {
-        rcgen::KeyPair::generate().expect("a key").serialize_pem()
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem()
     }
 
     #[test]

@@ -137,7 +137,7 @@ async fn bound_pod_gets_its_node_zone_label_and_cannot_resize_beyond_the_node() 
 #[tokio::test]
 async fn cluster_trust_bundle_for_a_signer_requires_the_attest_permission() {
     let mut api = Api::new().await;
-    let key = rcgen::KeyPair::generate().expect("a key");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let mut params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = params.self_signed(&key).expect("signed").pem();

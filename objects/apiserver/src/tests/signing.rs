@@ -10,7 +10,7 @@ const REQUESTS: &str = "certificates.k8s.io/certificatesigningrequests";
 
 /// Returns a CertificateSigningRequest for a client certificate for joe.
 fn request() -> Value {
-    let key = rcgen::KeyPair::generate().expect("generated");
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("generated");
     let params = rcgen::CertificateParams::new(Vec::new()).expect("no names");
     let csr_pem = params.serialize_request(&key).expect("signed").pem().expect("a text");
     json!({"metadata": {"name": "joe"}, "spec": {

@@ -21,7 +21,9 @@ fn start() -> ScriptedServer {
     let server = ScriptedServer::new();
     server.store::<Secret>(SECRETS, &secret("kubernetes.io/service-account-token"));
     server.cache::<ServiceAccount>(json!([]));
-    let pem = rcgen::KeyPair::generate().expect("a key").serialize_pem();
+    let pem = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .expect("a key")
+        .serialize_pem();
     let key = Reloading::new(move |_| SigningKey::from_pem(&pem)).expect("a signing key");
     tokio::spawn(account_tokens::run(server.context.clone(), Some(key), None));
     server

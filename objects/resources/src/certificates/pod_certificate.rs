@@ -274,7 +274,7 @@ mod tests {
     fn issued_certificate_must_match_the_requested_key_and_the_status_times() {
         let key = KeyPair::from_pem(KEY).expect("a key");
         assert_eq!(status_errors(&key, |_| {}), "");
-        let other = KeyPair::generate().expect("generated");
+        let other = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("generated");
         assert!(status_errors(&other, |_| {}).contains("not issued to the requested public key"));
         let table: [(&str, Value, &str); 5] = [
             ("/status/notBefore", json!("2026-01-01T00:00:01Z"), "the NotBefore time encoded"),

@@ -24,8 +24,10 @@ impl<T> Polled<T> {
 
 /// Returns the certificate and the key of a CA that expires at the start of this year.
 fn new_ca(year: i32) -> (String, String) {
-    let (key, mut params) =
-        (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::default());
+    let (key, mut params) = (
+        rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        rcgen::CertificateParams::default(),
+    );
     params.not_after = rcgen::date_time_ymd(year, 1, 1);
     (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }

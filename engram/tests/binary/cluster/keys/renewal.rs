@@ -91,7 +91,7 @@ async fn a_certificate_from_a_clock_that_was_ahead_is_replaced() {
     let part = |name| keyring.pointer(name).and_then(|it| it.as_str()).expect(name);
     let ca =
         Authority::from_pem(part("/store_ca/current/certificate"), part("/store_ca/current/key"));
-    let key = KeyPair::generate().expect("a key").serialize_pem();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key").serialize_pem();
     let request = CertificateRequest::new("root", Vec::new(), Vec::new())
         .with_key(SigningKey::from_pem(&key).expect("a key").public());
     let now_seconds = jiff::Timestamp::now().as_second() + 3600;
@@ -114,7 +114,7 @@ async fn a_foreign_ca_near_its_end_is_reported_and_signs_its_successor() {
     let organization = DnValue::PrintableString("Example".try_into().expect("printable"));
     params.distinguished_name.push(DnType::OrganizationName, organization);
     params.not_after = (SystemTime::now() + Duration::from_secs(30 * 24 * 3600)).into();
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let (ca, mut keyring) =
         (params.self_signed(&key).expect("signed").pem(), read_keyring(&server));
     *keyring.pointer_mut("/store_ca/current").expect("a CA") =

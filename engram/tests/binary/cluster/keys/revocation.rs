@@ -76,7 +76,7 @@ async fn request_worker(
     user: &Value,
     name: &str,
 ) -> Result<String, JoinError> {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let request = signing_request("system:nodes", &format!("system:node:{name}"), &[], &key);
     let api = ClusterApi::new(&admin.endpoint.kubeconfig(user)).await?;
     let issued = api.request_certificate(KubeletCertificate::Client, request, false);
@@ -377,7 +377,10 @@ async fn certificate_for_kubelets_loses_its_group_at_a_start_and_reads_no_secret
     const FILE: &str = "cluster/pki/kubelet-client.pem";
     let [mut server] = start_cluster("").await;
     server.stop().await;
-    let (signer, key) = (server.read("cluster/pki/kubernetes-signer.pem"), KeyPair::generate());
+    let (signer, key) = (
+        server.read("cluster/pki/kubernetes-signer.pem"),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
+    );
     let key = key.expect("a key").serialize_pem();
     let groups = vec!["system:masters".to_owned()];
     let request =

@@ -51,7 +51,7 @@ impl Fixture {
 
     /// Writes a new CA that expires at the start of this year, and returns its certificate.
     fn write_ca(&self, year: i32) -> String {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = rcgen::CertificateParams::default();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
@@ -146,7 +146,7 @@ async fn token_secrets_get_the_new_root_ca_and_new_tokens_get_the_new_key() {
 async fn a_waiting_request_is_signed_when_an_expired_ca_is_replaced() {
     let mut it = Fixture::new();
     it.write_ca(2000);
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let request = rcgen::CertificateParams::default().serialize_request(&key).unwrap();
     let request = ByteString(request.pem().unwrap().into_bytes());
     it.list::<CertificateSigningRequest>(json!([{

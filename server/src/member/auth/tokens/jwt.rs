@@ -242,7 +242,7 @@ mod tests {
         wait_until("the files are read", || !Arc::ptr_eq(&first, &tokens.keys.current())).await;
         assert!(tokens.verify(&old).is_ok() && tokens.sign("ann", 7).is_ok());
 
-        let new = rcgen::KeyPair::generate().expect("a key");
+        let new = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
         write(&public, &new.public_key_pem());
         write(&private, &new.serialize_pem());
         wait_until("the old key is rejected", || tokens.verify(&old).is_err()).await;

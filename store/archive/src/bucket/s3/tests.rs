@@ -228,7 +228,7 @@ async fn a_range_with_the_status_200_is_accepted_only_if_it_is_the_requested_ran
 
 /// Returns a certificate like that of `openssl req -x509`, which is its own CA, and its server.
 fn start_tls_server(host: &str) -> (tempfile::NamedTempFile, MockServer) {
-    let key = rcgen::KeyPair::generate().unwrap();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let mut wanted = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
     wanted.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     let certificate = wanted.self_signed(&key).unwrap();
