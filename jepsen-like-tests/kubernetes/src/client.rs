@@ -211,7 +211,7 @@ impl Client {
             request = request.header("Authorization", format!("Bearer {}", self.token));
         }
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         Ok(request.body(Full::new(body))?)
     }

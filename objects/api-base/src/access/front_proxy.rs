@@ -111,7 +111,8 @@ fn list_cas(cas: &TrustedCertificates) -> Vec<Certificate> {
 /// HTTP header.
 pub fn set_user_headers(user: &User, headers: &mut HeaderMap) -> Result<(), http::Error> {
     let mut add = |name: &str, value: &str| -> Result<(), http::Error> {
-        headers.try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)?;
+        headers
+            .try_append(HeaderName::try_from(name)?, HeaderValue::from_bytes(value.as_bytes())?)?;
         Ok(())
     };
     add(USER, &user.name)?;
@@ -128,4 +129,16 @@ pub fn set_user_headers(user: &User, headers: &mut HeaderMap) -> Result<(), http
         values.iter().try_for_each(|value| add(&name, value))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_that_is_not_ascii_is_forwarded_as_utf_8() {
+        let mut headers = HeaderMap::new();
+        set_user_headers(&User { name: "józef".into(), ..User::default() }, &mut headers).unwrap();
+        assert_eq!(headers[USER].as_bytes(), "józef".as_bytes());
+    }
 }

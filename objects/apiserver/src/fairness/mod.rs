@@ -141,5 +141,6 @@ impl Fairness {
 }
 
 fn uid(object: &Value) -> HeaderValue {
-    HeaderValue::from_str(text(object, "metadata.uid")).unwrap_or(HeaderValue::from_static(""))
+    HeaderValue::from_bytes(text(object, "metadata.uid").as_bytes())
+        .unwrap_or(HeaderValue::from_static(""))
 }

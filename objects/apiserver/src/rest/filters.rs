@@ -419,7 +419,7 @@ fn add_standard_headers(response: &mut HttpResponse, id: &str) {
         return;
     }
     let headers = response.headers_mut();
-    let id = HeaderValue::from_str(id).expect("hexadecimal, or a header's text");
+    let id = HeaderValue::from_bytes(id.as_bytes()).expect("hexadecimal, or a header's text");
     headers.insert(AUDIT_ID, id);
     if !headers.contains_key(CACHE_CONTROL) {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, private"));

@@ -73,7 +73,7 @@ pub(crate) fn headers(
         own.extend([("connection", "Upgrade"), ("upgrade", info.header(UPGRADE))]);
     }
     for (name, value) in own {
-        headers.try_insert(name, HeaderValue::from_str(value)?)?;
+        headers.try_insert(name, HeaderValue::from_bytes(value.as_bytes())?)?;
     }
     Ok(headers)
 }

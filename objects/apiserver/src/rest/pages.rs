@@ -169,9 +169,10 @@ fn serve_aggregated(
     // Compat: clients pick their decoder by these parameters.
     let content_type =
         format!("{};g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList", form.content_type());
-    let content_type = HeaderValue::from_str(&content_type);
+    let content_type = HeaderValue::from_bytes(content_type.as_bytes());
     headers.insert(CONTENT_TYPE, content_type.expect("made of names"));
-    headers.insert(ETAG, HeaderValue::from_str(&tagged.etag).expect("quoted hexadecimal"));
+    headers
+        .insert(ETAG, HeaderValue::from_bytes(tagged.etag.as_bytes()).expect("quoted hexadecimal"));
     headers.insert(VARY, HeaderValue::from_static("Accept"));
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("public"));
     Ok(response)

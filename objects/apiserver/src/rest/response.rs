@@ -298,7 +298,7 @@ fn in_protobuf(code: StatusCode, form: ResponseForm, value: &Value, json: Bytes)
 /// Appends a header whose value may be arbitrary text from a client or an object.
 pub(crate) fn header(response: &mut HttpResponse, name: HeaderName, value: &str) {
     // Omit a value that is not valid in a header, rather than fail the response.
-    if let Ok(value) = HeaderValue::from_str(value) {
+    if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
         response.headers_mut().append(name, value);
     }
 }

@@ -74,7 +74,9 @@ pub(super) fn move_token(headers: &mut HeaderMap) -> Result<(), Status> {
         _ => None,
     };
     let bearer = token.map(|token| HeaderValue::try_from([&b"Bearer "[..], &token].concat()));
-    let (Some(Ok(bearer)), Ok(others)) = (bearer, HeaderValue::try_from(others.join(","))) else {
+    let (Some(Ok(bearer)), Ok(others)) =
+        (bearer, HeaderValue::try_from(others.join(",").into_bytes()))
+    else {
         return Err(Status::unauthorized());
     };
     headers.insert(SEC_WEBSOCKET_PROTOCOL, others);

@@ -151,7 +151,7 @@ impl ReferencedFiles<'_> {
             }
             (None, token) => format!("Bearer {token}"),
         };
-        let header = HeaderValue::from_str(&header);
+        let header = HeaderValue::from_bytes(header.as_bytes());
         let mut header = header.map_err(|error| InvalidSetting::new("token", error))?;
         header.set_sensitive(true);
         Ok(Some(header))

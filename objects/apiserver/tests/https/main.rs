@@ -153,7 +153,7 @@ impl TestServer {
         tokio::spawn(connection);
         let mut request = http::Request::builder().method(method).uri(path).header("host", "x");
         for (name, value) in headers {
-            request = request.header(*name, *value);
+            request = request.header(*name, value.as_bytes());
         }
         let request = request.body(Full::new(body.into())).expect("a request");
         let response = async {
@@ -359,6 +359,16 @@ async fn every_response_has_audit_id_and_cache_control_headers() {
         assert_eq!(response.header("audit-id").len(), 36, "{path}");
         assert_eq!(response.header("cache-control"), "no-cache, private", "{path}");
     }
+}
+
+#[tokio::test]
+async fn a_warning_keeps_text_that_is_not_ascii() {
+    let server = TestServer::new(|_| {}).await;
+    let (path, body) =
+        ("/api/v1/namespaces/default/configmaps", r#"{"metadata":{"name":"a"},"é":1}"#);
+    let response = server.request("POST", path, &[JSON], body).await;
+    assert_eq!(response.code, 201);
+    assert_eq!(response.headers["warning"].as_bytes(), r#"299 - "unknown field \"é\"""#.as_bytes());
 }
 
 #[tokio::test]

@@ -235,7 +235,7 @@ pub(crate) fn translate_tonic_error(
     } else {
         return None;
     };
-    Some((code, HeaderValue::from_str(&message).ok()?))
+    Some((code, HeaderValue::from_bytes(message.as_bytes()).ok()?))
 }
 
 #[cfg(test)]

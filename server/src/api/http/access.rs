@@ -223,7 +223,7 @@ fn clean_path(uri: &Uri) -> Option<String> {
 }
 
 fn redirect(to: &str, method: &Method) -> Response {
-    let Ok(location) = HeaderValue::from_str(to) else {
+    let Ok(location) = HeaderValue::from_bytes(to.as_bytes()) else {
         return plain_error(StatusCode::BAD_REQUEST, "Bad Request");
     };
     let mut response = StatusCode::TEMPORARY_REDIRECT.into_response();

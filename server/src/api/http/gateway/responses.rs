@@ -48,7 +48,7 @@ pub(super) fn error_response(status: &Status) -> Response {
     let mut response = json(error_object(status));
     *response.status_mut() = http_code(status.code());
     if status.code() == Code::Unauthenticated
-        && let Ok(message) = HeaderValue::from_str(status.message())
+        && let Ok(message) = HeaderValue::from_bytes(status.message().as_bytes())
     {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, message);
     }
