@@ -101,7 +101,8 @@ impl<K: DeserializeOwned> Api<K> {
     /// Fetches an object, returning `None` if it does not exist.
     pub fn get_opt(&self, name: &str) -> ApiCall<Option<K>> {
         let read = |response: Result<String>| match response {
-            Err(Error::Api(status)) if status.is_not_found() => Ok(None),
+            // A 404 without this reason may come from a proxy, and says nothing about the object.
+            Err(Error::Api(status)) if status.reason == "NotFound" => Ok(None),
             other => parse(&other?).map(Some),
         };
         ApiCall { response: self.call(|to| to.get(name)).response, read }
@@ -190,5 +191,25 @@ impl<K> ListPage<K> {
     /// Returns the objects of this page.
     pub fn items(&self) -> &[K] {
         self.items.as_deref().unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use k8s_openapi::api::core::v1::Node;
+    use kube::client::Body;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_api_server_can_report_an_object_as_absent() {
+        let status = r#"{"status": "Failure", "reason": "NotFound", "code": 404}"#;
+        for (body, is_absent) in [(status, true), ("404 page not found", false)] {
+            let respond = tower::service_fn(move |_| async move {
+                http::Response::builder().status(404).body(Body::from(body.as_bytes().to_vec()))
+            });
+            let found = Api::<Node>::all(Client::new(respond, "default")).get_opt("a").await;
+            assert_eq!(matches!(found, Ok(None)), is_absent, "{body}");
+        }
     }
 }

@@ -72,7 +72,7 @@ impl ResourcePath {
     /// Builds the request that reads an object.
     pub fn get(&self, name: &str) -> HttpRequest {
         let get = if self.metadata_only { Request::get_metadata } else { Request::get };
-        get(self.collection()?, &object(name)?, &GetParams::default())
+        get(self.collection()?, object(name)?, &GetParams::default())
     }
 
     /// Builds the request that lists objects.
@@ -94,20 +94,20 @@ impl ResourcePath {
 
     /// Builds the request that updates an object.
     pub fn replace(&self, name: &str, params: &PostParams, body: Vec<u8>) -> HttpRequest {
-        self.collection()?.replace(&object(name)?, params, body)
+        self.collection()?.replace(object(name)?, params, body)
     }
 
     /// Builds the request that patches an object.
     pub fn patch(&self, name: &str, params: &PatchParams, patch: &Patch<Value>) -> HttpRequest {
         match self.metadata_only {
-            true => self.collection()?.patch_metadata(&object(name)?, params, patch),
-            false => self.collection()?.patch(&object(name)?, params, patch),
+            true => self.collection()?.patch_metadata(object(name)?, params, patch),
+            false => self.collection()?.patch(object(name)?, params, patch),
         }
     }
 
     /// Builds the request that deletes an object.
     pub fn delete(&self, name: &str, params: &DeleteParams) -> HttpRequest {
-        self.collection()?.delete(&object(name)?, params)
+        self.collection()?.delete(object(name)?, params)
     }
 
     /// Builds the request that deletes the selected objects.
@@ -117,7 +117,7 @@ impl ResourcePath {
 
     /// Builds the request that reads a subresource.
     pub fn get_subresource(&self, subresource: &'static str, name: &str) -> HttpRequest {
-        self.collection()?.get_subresource(subresource, &object(name)?)
+        self.collection()?.get_subresource(subresource, object(name)?)
     }
 
     /// Builds the request that posts to a subresource.
@@ -128,7 +128,7 @@ impl ResourcePath {
         params: &PostParams,
         body: Vec<u8>,
     ) -> HttpRequest {
-        self.collection()?.create_subresource(subresource, &object(name)?, params, body)
+        self.collection()?.create_subresource(subresource, object(name)?, params, body)
     }
 
     /// Builds the request that updates a subresource.
@@ -139,7 +139,7 @@ impl ResourcePath {
         params: &PostParams,
         body: Vec<u8>,
     ) -> HttpRequest {
-        self.collection()?.replace_subresource(subresource, &object(name)?, params, body)
+        self.collection()?.replace_subresource(subresource, object(name)?, params, body)
     }
 
     /// Builds the request that patches a subresource.
@@ -150,12 +150,13 @@ impl ResourcePath {
         params: &PatchParams,
         patch: &Patch<Value>,
     ) -> HttpRequest {
-        self.collection()?.patch_subresource(subresource, &object(name)?, params, patch)
+        self.collection()?.patch_subresource(subresource, object(name)?, params, patch)
     }
 }
 
-fn object(name: &str) -> Result<String, Error> {
-    segment("resource name", name).map_err(|error| Error::Validation(error.to_string()))
+/// Checks the name of an object, which kube then escapes.
+fn object(name: &str) -> Result<&str, Error> {
+    check("resource name", name).map_err(|error| Error::Validation(error.to_string()))
 }
 
 /// Returns `/api/v1` for `v1`, and `/apis/apps/v1` for `apps/v1`.
@@ -170,6 +171,10 @@ pub fn version_path(api_version: &str) -> Result<String, SegmentError> {
 
 /// Escapes a name for use as a path segment. *Errors*: the name is not valid for any object.
 pub fn segment(role: &'static str, name: &str) -> Result<String, SegmentError> {
+    check(role, name).map(escape)
+}
+
+fn check<'a>(role: &'static str, name: &'a str) -> Result<&'a str, SegmentError> {
     let faults = match name {
         "" => return Err(SegmentError::Empty { role }),
         "." | ".." => vec![format!("may not be '{name}'")],
@@ -181,7 +186,7 @@ pub fn segment(role: &'static str, name: &str) -> Result<String, SegmentError> {
     if !faults.is_empty() {
         return Err(SegmentError::Invalid { role, name: name.to_owned(), faults });
     }
-    Ok(escape(name))
+    Ok(name)
 }
 
 /// Percent-encodes a text for use in a path or a query.
@@ -212,7 +217,11 @@ mod tests {
             request.map(|it| it.uri().to_string()).map_err(|error| error.to_string())
         };
         let path = get("v1", "a b", "c?watch=true#é").unwrap();
-        assert_eq!(path, "/api/v1/namespaces/a%20b/pods/c%3Fwatch%3Dtrue%23%C3%A9");
+        assert_eq!(path, "/api/v1/namespaces/a%20b/pods/c%3Fwatch=true%23%C3%A9");
+        let punctuation = String::from_iter((' '..='~').filter(|it| !"/%".contains(*it)));
+        assert!(
+            ResourcePath::new("v1", "a", "pods").get(&punctuation).unwrap().uri().query().is_none()
+        );
         let error = get("v1", "a", "b/proxy").unwrap_err();
         assert!(error.ends_with(r#"invalid resource name "b/proxy": [may not contain '/']"#));
         for name in ["", ".", "..", "a%2Fb"] {
