@@ -195,7 +195,8 @@ impl Drop for CallInProgress {
     }
 }
 
-/// A request body wrapper that counts the gRPC messages in it.
+/// A request body wrapper that counts the gRPC messages in it. Compat: a unary call ignores all
+/// that follows its first message, which tonic would reject.
 struct CountedBody {
     body: Body,
     reader: MessageReader,
@@ -212,8 +213,11 @@ impl http_body::Body for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let this = self.get_mut();
-        let frame = std::task::ready!(Pin::new(&mut this.body).poll_frame(context));
-        if let Some(data) = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
+        let mut frame = std::task::ready!(Pin::new(&mut this.body).poll_frame(context));
+        if let Some(data) = frame.as_mut().and_then(|frame| frame.as_mut().ok()?.data_mut()) {
+            if this.counts.method.call_type == CallType::Unary {
+                data.truncate(this.reader.bytes_of_first_message(data));
+            }
             let (messages, bytes) = this.reader.count(data, &this.counts.received);
             this.record.request_bytes.fetch_add(bytes, Ordering::Relaxed);
             this.record.requests.fetch_add(messages, Ordering::Relaxed);

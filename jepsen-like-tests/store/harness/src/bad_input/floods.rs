@@ -73,6 +73,10 @@ fn floods(url: &str, scale: u32) -> Vec<Flood> {
                 [frame(kind::HEADERS, flag::END_HEADERS, stream, &call), reset].concat()
             })
         }),
+        flood("streams that the server resets", 100_000, Vec::new(), {
+            // These headers have a method and a scheme, but no path.
+            Box::new(|number| frame(kind::HEADERS, flag::END_HEADERS, 2 * number + 1, b"\x83\x86"))
+        }),
         flood("endless headers", 4_000, unfinished, {
             Box::new(move |_| frame(kind::CONTINUATION, 0, 1, &block))
         }),

@@ -225,6 +225,7 @@ fn framed_wrongly() -> Vec<FrameCall> {
             vec![0; 4],
             Each("200 2 EOF", "200 2 unexpected EOF"),
         ),
+        bytes("a frame's five bytes alone", framed(0, 100, &[]), Both("200 2 unexpected EOF")),
         bytes(
             "a frame of 4 GiB",
             framed(0, u32::MAX, RANGE),

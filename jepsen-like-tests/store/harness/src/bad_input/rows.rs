@@ -207,6 +207,7 @@ const GRPC: &[BadInputRow] = &[
         "memory: 64 MiB for each flood; HashKV",
         &[
             "streams that are reset at once",
+            "streams that the server resets",
             "endless headers",
             "empty DATA frames",
             "pings",
@@ -235,12 +236,13 @@ const GRPC: &[BadInputRow] = &[
          two messages; an invalid or expired deadline; a health check of an unknown service",
         "the same HTTP status, gRPC code and message as etcd returns; a frame that is truncated \
          within its first five bytes gets `UNKNOWN: unexpected EOF`, and a request without any \
-         frame, or with only those five bytes, gets `UNKNOWN: EOF`",
+         frame gets `UNKNOWN: EOF`",
         "HashKV; memory: 48 MiB",
         &[
             "a frame with a flag of 7",
             "a frame that is cut off",
             "four of a frame's five bytes",
+            "a frame's five bytes alone",
             "a frame of 4 GiB",
             "no message",
             "no message and no frame",

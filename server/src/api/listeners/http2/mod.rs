@@ -36,6 +36,9 @@ use crate::limits::{
 /// grpc-go.
 const PING_TIMEOUT_DEFAULT: Duration = Duration::from_secs(20);
 
+/// The number of streams whose late frames a connection ignores after it has reset them.
+const RESET_STREAMS_MAX: usize = 256;
+
 /// Serves the connection until it closes. Sends GOAWAY when `drain` resolves; the caller
 /// limits the time that the client may take from then on.
 pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
@@ -81,6 +84,8 @@ fn builder(config: &ServerConfig) -> Builder {
         .max_frame_size(HTTP2_FRAME_BYTES_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_concurrent_streams(config.max_concurrent_streams)
+        // By default, h2 remembers twice as many reset streams as may be open, which is unlimited.
+        .max_concurrent_reset_streams(RESET_STREAMS_MAX)
         // h2 bounds three of its queues by ending the connection. Here `request_body` empties the
         // queue of small frames, and `pacing` bounds those of cancelled and of rejected calls.
         .data_frame_budget(usize::MAX)
