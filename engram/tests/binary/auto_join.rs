@@ -23,15 +23,28 @@ impl Places {
     /// Starts the member `at` of `count`, and waits for a line of its log.
     async fn start(&self, at: usize, count: usize, line: &str) -> Server {
         let spec = MemberSpec::cluster(self.folder.path(), &self.ports[..count]).remove(at);
-        let child = spec.with("--auto-join").command(engram()).spawn().expect("it starts");
+        let flags = format!("--auto-join --log-outputs=stderr,{}", self.log_file(at).display());
+        let child = spec.with(&flags).command(engram()).spawn().expect("it starts");
         Server::once_logged(child, self.ports[at], line).await
     }
 
-    /// Founds a cluster of three members, with one key.
+    fn log_file(&self, at: usize) -> std::path::PathBuf {
+        self.folder.path().join(format!("{at}.log"))
+    }
+
+    /// Founds a cluster of three members, with one key. Until the data directories are recorded,
+    /// a follower cannot know that another one was wiped.
     async fn found(&self) -> [Server; 3] {
         let start = |at| self.start(at, 3, READY);
         let members: [Server; 3] = tokio::join!(start(0), start(1), start(2)).into();
+        let log = |at| std::fs::read_to_string(self.log_file(at)).unwrap_or_default();
+        let is_recorded =
+            async || (0..3).any(|at| log(at).contains("recorded the data directories"));
+        wait_until("the data directories are recorded", is_recorded).await;
         members[0].put("key", "kept").await;
+        for member in &members {
+            assert_eq!(member.get("key").await.as_deref(), Some("kept"));
+        }
         members
     }
 
