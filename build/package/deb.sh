@@ -56,7 +56,7 @@ deb_control() {
   # dpkg-shlibdeps runs only in a source package.
   install -D /dev/null "$work/debian/control"
   install -D -t "$1/DEBIAN" build/package/debian/{postinst,prerm,postrm}
-  libraries=$(cd "$work" && dpkg-shlibdeps -O "$1/usr/bin/engram")
+  libraries=$(cd "$work" && dpkg-shlibdeps -l"$(system_libraries)" -O "$1/usr/bin/engram")
   # For a release's binary, dpkg-shlibdeps names the glibc that merged libpthread, not the oldest that works.
   [[ $libraries = *libgcc* ]] || libraries="Depends=libc6 (>= $(objdump -T "$binary" | grep -oP 'GLIBC_\K[0-9.]+' | sort -V | tail -n 1))"
   install -m 644 -t "$1/DEBIAN" build/package/debian/triggers

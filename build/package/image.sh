@@ -57,10 +57,13 @@ image_files() {
   cp -r /usr/share/common-licenses "$1/usr/share/"
 }
 
+# Prints the folder of the distribution's libraries. The loader may prefer those of a compiler that was installed by hand.
+system_libraries() { echo "/lib/$(uname -m)-linux-gnu"; }
+
 # copy_libraries PROGRAM ROOT
 copy_libraries() {
   local library
-  ldd "$1" | grep -oP '\s\K/\S+' | while read -r library; do install -D "$library" "$2$library"; done
+  LD_LIBRARY_PATH=$(system_libraries) ldd "$1" | grep -oP '\s\K/\S+' | while read -r library; do install -D "$library" "$2$library"; done
 }
 
 image_config() {

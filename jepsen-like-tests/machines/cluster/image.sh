@@ -27,9 +27,9 @@ debian_files() (
 )
 
 # ROOT PATH: copies the libraries of the programs at or below PATH. Those of sh bring the loader, which ldd does not list
-# for a program that needs nothing else.
+# for a program that needs nothing else. The distribution's libraries come before those of a compiler that was installed by hand.
 image_libraries() {
-  { find -H "$2" -type f \( -perm -u+x -o -name '*.so' \) -exec ldd /bin/sh {} + 2>/dev/null || true; } |
+  { LD_LIBRARY_PATH=/lib/$(uname -m)-linux-gnu find -H "$2" -type f \( -perm -u+x -o -name '*.so' \) -exec ldd /bin/sh {} + 2>/dev/null || true; } |
     sed -n 's|.*\s\(/\S*\) (0x.*|\1|p' | sort -u | xargs -r cp -Lu --parents -t "$1"
 }
 
