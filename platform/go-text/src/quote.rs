@@ -2,6 +2,9 @@
 
 use std::fmt::Write;
 
+use icu_properties::CodePointMapData;
+use icu_properties::props::{GeneralCategory, GeneralCategoryGroup};
+
 /// Returns a string in double quotes, with unprintable characters escaped.
 pub fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
@@ -80,15 +83,11 @@ fn push_escaped(out: &mut String, c: char, quote: char) {
     }
 }
 
-fn is_printable(c: char) -> bool {
-    if c.is_ascii() {
-        return !c.is_ascii_control();
-    }
-    // Prepend a letter so that `escape_debug` does not escape combining marks, which Go considers
-    // printable.
-    let mut text = String::from("a");
-    text.push(c);
-    text.escape_debug().count() == 2 && !c.is_whitespace()
+/// Returns whether Go prints a character unescaped: a letter, mark, number, punctuation, symbol or
+/// ASCII space.
+pub fn is_printable(c: char) -> bool {
+    let hidden = GeneralCategoryGroup::Other.union(GeneralCategoryGroup::Separator);
+    c == ' ' || !hidden.contains(CodePointMapData::<GeneralCategory>::new().get(c))
 }
 
 #[cfg(test)]
@@ -98,6 +97,7 @@ mod tests {
     #[test]
     fn texts_are_quoted_as_go_quotes_them() {
         assert_eq!(quoted("a\"b\\\n\u{1}ü\u{200b}"), r#""a\"b\\\n\x01ü\u200b""#);
+        assert_eq!(quoted("e\u{301} \u{fe0f}\u{a0}"), "\"e\u{301} \u{fe0f}\\u00a0\"");
         assert_eq!(quoted_byte(b'\''), r"'\''");
         assert_eq!(quoted_bytes("a\"\nü"), r#""a\"\x0a\xc3\xbc""#);
     }

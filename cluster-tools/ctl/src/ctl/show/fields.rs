@@ -217,17 +217,10 @@ fn push(text: &mut String, character: char) {
         '\u{b}' => write!(text, "\\v"),
         ' '..='~' => write!(text, "{character}"),
         '\0'..='\u{7f}' => write!(text, "\\x{code:02x}"),
-        _ if is_printable(character) => write!(text, "{character}"),
+        _ if go_text::quote::is_printable(character) => write!(text, "{character}"),
         '\u{80}'..='\u{ffff}' => write!(text, "\\u{code:04x}"),
         _ => write!(text, "\\U{code:08x}"),
     };
-}
-
-/// Returns whether Go considers a character printable: letters, marks, digits, punctuation and
-/// symbols. The character is tested after an `a`, because Rust escapes a leading combining mark.
-fn is_printable(character: char) -> bool {
-    let escaped = format!("a{character}").escape_debug().to_string();
-    escaped.chars().eq(['a', character])
 }
 
 #[cfg(test)]
