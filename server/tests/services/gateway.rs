@@ -185,7 +185,7 @@ async fn the_token_cookie_of_a_websocket_is_read_as_go_reads_it() {
     ] {
         let url = format!("ws://{}/v3/kv/range", node.address);
         let mut request = url.into_client_request().expect("a request");
-        request.headers_mut().insert("cookie", cookies.parse().expect("a header"));
+        request.headers_mut().insert("cookie", cookies.as_bytes().try_into().expect("a header"));
         let (mut socket, _) = tokio_tungstenite::connect_async(request).await.expect("upgraded");
         socket.send(Message::text(r#"{"key":"Zm9v"}"#)).await.expect("sent");
         let response = socket.next().await.expect("a response").expect("a message").to_string();

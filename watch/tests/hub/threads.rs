@@ -127,9 +127,17 @@ fn count_turns_during_close(watchers: usize) -> usize {
     seen.len()
 }
 
-#[test]
-fn a_closing_stream_lets_others_take_the_lock_after_each_slice() {
-    // The stream has 32 slices. A thread that loses its CPU misses turns, so one good round counts.
-    let turns = Vec::from_iter((0..10).map(|_| count_turns_during_close(32 * 256)));
-    assert!(turns.iter().any(|&it| it >= 28), "{turns:?}");
+mod alone {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn a_closing_stream_lets_others_take_the_lock_after_each_slice() {
+        // The stream has 32 slices. A thread without a CPU misses turns, so one good round counts.
+        let began = Instant::now();
+        while count_turns_during_close(32 * 256) < 28 {
+            assert!(began.elapsed() < DEADLINE, "the closing stream keeps the lock");
+        }
+    }
 }

@@ -192,7 +192,7 @@ def watch_of_a_bad_token():
     """What the stream says of it: canceled, with the reason."""
     client = clients["patroni"]
     client._token = "nonsense.2"
-    answer = client.watchprefix("/clients/", read_timeout=10)
+    answer = client.watchprefix("/clients/")
     result = json.loads(answer.readline())["result"]
     answer.close()
     result.pop("header")

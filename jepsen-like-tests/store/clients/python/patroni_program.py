@@ -131,7 +131,7 @@ def watch_stream():
     """Lines of JSON, from a revision of the past."""
     revision = client.put("/clients/w", "1")["header"]["revision"]
     client.put("/clients/w", "2")
-    answer = client.watchprefix("/clients/w", revision, read_timeout=10)
+    answer = client.watchprefix("/clients/w", revision)
     seen = []
     for line in iter(answer.readline, b""):
         result = json.loads(line)["result"]

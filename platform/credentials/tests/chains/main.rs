@@ -21,6 +21,11 @@ fn may_be_stricter(case: &Value, topics: &[&str]) -> bool {
     topics.contains(&"damage") || (topics.contains(&"name constraints") && has_mapped_address)
 }
 
+/// Returns whether Go rejects a chain only since 1.27, so that Engram may accept it (ADR 23).
+fn may_be_accepted(case: &Value) -> bool {
+    case["error"] == "x509: SAN iPAddress contains IPv4-mapped IPv6 address"
+}
+
 fn generate() -> Vec<Value> {
     let setting = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let output = Command::new("go")
@@ -74,7 +79,9 @@ fn chains_are_accepted_and_rejected_as_by_go() {
     for case in &cases {
         let (verdict, go_accepts) = (verify(case), case["error"] == "");
         let topics: Vec<&str> = texts(&case["topics"]).collect();
-        if verdict.is_ok() != go_accepts && !(go_accepts && may_be_stricter(case, &topics)) {
+        let may_differ =
+            if go_accepts { may_be_stricter(case, &topics) } else { may_be_accepted(case) };
+        if verdict.is_ok() != go_accepts && !may_differ {
             differences.push(format!("Engram: {verdict:?}; Go: {case}"));
         }
         if let [topic] = topics[..] {
