@@ -1,6 +1,7 @@
 //! Equality and ordering of CEL values.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 
 use super::{Key, List, Map, Value};
 use crate::shape::ListKind;
@@ -57,7 +58,7 @@ fn lists_equal(one: &List<'_>, other: &List<'_>) -> bool {
 /// The elements of a set or map list, indexed by their identity.
 struct Elements<'l, 'a> {
     kind: &'l ListKind,
-    elements: std::collections::BTreeMap<String, Value<'a>>,
+    elements: BTreeMap<String, Value<'a>>,
 }
 
 impl<'l, 'a> Elements<'l, 'a> {
@@ -88,30 +89,41 @@ fn identity(kind: &ListKind, element: &Value<'_>) -> String {
 }
 
 fn canonical_text(value: &Value<'_>) -> String {
+    let mut text = String::new();
+    push_canonical_text(&mut text, value);
+    text
+}
+
+/// Only scalars are quoted, because quoting at each level would double the text with each.
+fn push_canonical_text(text: &mut String, value: &Value<'_>) {
     match value {
-        Value::String(text) => format!("{:?}", &**text),
+        Value::String(string) => text.push_str(&format!("{:?}", &**string)),
         Value::List(list) => {
-            format!("{:?}", list.iter().map(|one| canonical_text(&one)).collect::<Vec<_>>())
+            text.push('[');
+            list.iter().for_each(|element| push_canonical_text(text, &element));
+            text.push(']');
         }
         Value::Map(map) => {
-            let mut entries: Vec<String> = map
-                .iter()
-                .map(|(key, value)| format!("{}:{}", canonical_text(&key), canonical_text(&value)))
-                .collect();
-            entries.sort();
-            format!("{entries:?}")
+            let entries = map.iter().map(|(key, value)| (canonical_text(&key), value));
+            text.push('{');
+            for (key, value) in BTreeMap::from_iter(entries) {
+                text.push_str(&key);
+                push_canonical_text(text, &value);
+            }
+            text.push('}');
         }
-        other => match Key::from_value(other) {
+        other => text.push_str(&match Key::from_value(other) {
             Some(key) => format!("{key:?}"),
             None => format!("{other:?}"),
-        },
+        }),
     }
+    text.push(',');
 }
 
 /// Merges two set or map lists. A later element replaces an earlier element with the same identity,
 /// and keeps its position.
 pub(super) fn merge_lists<'a>(kind: &'a ListKind, one: &List<'a>, other: &List<'a>) -> Value<'a> {
-    let mut places = std::collections::BTreeMap::new();
+    let mut places = BTreeMap::new();
     let mut elements: Vec<Value<'a>> = Vec::with_capacity(one.len() + other.len());
     for element in one.iter().chain(other.iter()) {
         let place = *places.entry(identity(kind, &element)).or_insert(elements.len());

@@ -87,3 +87,20 @@ fn a_rule_can_repeat_a_unicode_class() {
     assert!(rules.evaluate(&json!({"spec": "größe"}), None).is_empty());
     assert_eq!(rules.evaluate(&json!({"spec": "1"}), None).len(), 1);
 }
+
+/// If each level doubled the identity of an element, this test would run out of memory.
+#[test]
+fn sets_of_deeply_nested_objects_are_compared_by_value() {
+    let items = json!({"type": "object", "x-kubernetes-map-type": "atomic",
+        "x-kubernetes-preserve-unknown-fields": true});
+    let spec = json!({"type": "array", "items": items, "x-kubernetes-list-type": "set",
+        "x-kubernetes-validations": [{"rule": "self == oldSelf"}]});
+    let rules = SchemaRules::compile(&json!({"type": "object", "properties": {"spec": spec}}));
+    let rules = rules.expect("the schema has rules");
+    let nest = |leaf: &Json| (0..45).fold(leaf.clone(), |inner, _| json!({"a": [inner]}));
+    let object = |leaves: [&Json; 2]| json!({"spec": leaves.map(nest)});
+    let (one, two, joined) = (json!(["a", "b"]), json!(["c"]), json!(["a\",\"b"]));
+    let old = object([&one, &two]);
+    assert!(rules.evaluate(&object([&two, &one]), Some(&old)).is_empty());
+    assert_eq!(rules.evaluate(&object([&two, &joined]), Some(&old)).len(), 1);
+}
