@@ -8,7 +8,9 @@ use http::HeaderMap;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use prost::Message as _;
+use proto::admin::LoadRequest;
 use proto::etcdserverpb as pb;
+use services::admin::admin_client::AdminClient;
 use tonic::body::Body;
 use tonic::{Code, Status};
 use tower::ServiceExt as _;
@@ -122,6 +124,17 @@ async fn request_in_one_frame_is_rejected_above_the_size_limit() {
     let range = pb::RangeRequest { key: vec![b'k'; 1 << 20].into(), ..Default::default() };
     let parts = [BodyPart::Data(with_prefix(0, &range.encode_to_vec()))];
     assert_eq!(call(&node, "Range", &parts, false).await.metadata["grpc-status"], "8");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bytes_after_the_message_count_towards_the_load_of_their_client() {
+    let node = one().await;
+    let range = pb::RangeRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
+    let parts = [BodyPart::Data(with_prefix(0, &range)), BodyPart::Data(vec![7; 1 << 20])];
+    assert_eq!(call(&node, "Range", &parts, false).await.metadata["grpc-status"], "0");
+    let load = AdminClient::new(node.channel.clone()).load(LoadRequest {}).await.expect("a report");
+    let rows = load.get_ref().tables.iter().flat_map(|table| &table.rows);
+    assert!(rows.map(|row| row.received_bytes_per_minute).max() > Some(100_000), "{load:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

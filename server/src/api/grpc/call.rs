@@ -215,11 +215,14 @@ impl http_body::Body for CountedBody {
         let this = self.get_mut();
         let mut frame = std::task::ready!(Pin::new(&mut this.body).poll_frame(context));
         if let Some(data) = frame.as_mut().and_then(|frame| frame.as_mut().ok()?.data_mut()) {
+            let mut ignored = 0;
             if this.counts.method.call_type == CallType::Unary {
-                data.truncate(this.reader.bytes_of_first_message(data));
+                ignored = data.len() - this.reader.bytes_of_first_message(data);
+                data.truncate(data.len() - ignored);
             }
             let (messages, bytes) = this.reader.count(data, &this.counts.received);
-            this.record.request_bytes.fetch_add(bytes, Ordering::Relaxed);
+            // The limits on a client cover all that it sends.
+            this.record.request_bytes.fetch_add(bytes + ignored as u64, Ordering::Relaxed);
             this.record.requests.fetch_add(messages, Ordering::Relaxed);
         }
         Poll::Ready(frame)

@@ -224,6 +224,9 @@ pub(crate) fn translate_tonic_error(
         (Code::Internal, format!("grpc: received unexpected payload format {flag}"))
     } else if text == "Unexpected EOF decoding stream." {
         (cut, "unexpected EOF".to_owned())
+    } else if text == "More than one request message." {
+        let cause = "received multiple request messages for non-client-streaming RPC";
+        (Code::Internal, format!("cardinality violation: {cause}"))
     } else if text == "Missing request message." {
         let message = match call_type {
             CallType::Unary => "EOF",

@@ -233,7 +233,18 @@ fn framed_wrongly() -> Vec<FrameCall> {
         ),
         FrameCall { ends_late: true, ..bytes("no message", Vec::new(), Both("200 2 EOF")) },
         bytes("no message and no frame", Vec::new(), AtOnce("200 2 EOF")),
-        bytes("two messages", two, Both("200 0 ")),
+        bytes("two messages", two.clone(), Both("200 0 ")),
+        FrameCall {
+            path: "/etcdserverpb.KV/RangeStream",
+            ..bytes(
+                "two messages for a stream of responses",
+                two,
+                Both(
+                    "200 13 cardinality violation: received multiple request messages for \
+                     non-client-streaming RPC",
+                ),
+            )
+        },
         FrameCall {
             path: WATCH_PATH,
             ..bytes(

@@ -247,6 +247,7 @@ const GRPC: &[BadInputRow] = &[
             "no message",
             "no message and no frame",
             "two messages",
+            "two messages for a stream of responses",
             "a stream that is cut off",
             "the content type of JSON",
             "no content type",
