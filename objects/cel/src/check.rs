@@ -64,7 +64,7 @@ pub(crate) fn check(
         parsed,
         environment,
         locals: Vec::new(),
-        open: Substitutions::default(),
+        open: Substitutions::new(nodes),
         types: vec![Type::Dyn; nodes],
         references: vec![Reference::None; nodes],
         problems: Vec::new(),
@@ -72,6 +72,9 @@ pub(crate) fn check(
     let mut root = parsed.root.clone();
     checker.check(&mut root);
     let types = checker.types.iter().map(|known| checker.open.apply(known, true)).collect();
+    if checker.open.is_exhausted() {
+        return Err(vec![parsed.problem(root.id, "the types in the expression are too large")]);
+    }
     let (references, mut problems) = (checker.references, checker.problems);
     let checked = CheckedTree { root, types, references };
     if problems.is_empty() {
@@ -104,6 +107,7 @@ impl Checker<'_> {
             ExprKind::Struct(object) => self.object(id, object),
             ExprKind::Comprehension(fold) => self.comprehension(fold),
         };
+        let found = self.open.bounded(found);
         self.types[id as usize] = found.clone();
         found
     }

@@ -1,5 +1,6 @@
 //! The limits on CEL expressions. Most are Kubernetes' limits, so that Engram accepts every
-//! expression that Kubernetes accepts. Engram's own limits protect the stack from deep recursion.
+//! expression that Kubernetes accepts. Engram's own limits protect the stack from deep recursion,
+//! and the server from expressions whose types or values double at each step.
 
 /// The longest expression, in code points.
 pub const EXPRESSION_LENGTH_MAX: usize = 100_000;
@@ -10,6 +11,12 @@ pub const NESTING_MAX: usize = 250;
 /// The maximum depth of a syntax tree after macro expansion. Long chains of operators produce deep
 /// trees.
 pub(crate) const TREE_DEPTH_MAX: usize = 520;
+
+/// The number of parts of types that the checker may visit in one operation.
+pub(crate) const TYPE_STEPS_MAX: usize = 2_000;
+
+/// The number of parts of types that the checker may visit in total, for each node of the tree.
+pub(crate) const TYPE_STEPS_PER_NODE: usize = 400;
 
 /// The cost limit for one evaluation.
 ///

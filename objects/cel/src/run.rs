@@ -4,6 +4,7 @@
 
 mod attribute;
 mod cost;
+mod work;
 
 use std::sync::Arc;
 
@@ -26,6 +27,8 @@ pub(crate) struct Run<'a, 'b> {
     /// The variables of the enclosing comprehensions, indexed by slot.
     locals: Vec<Local<'a>>,
     cost: u64,
+    /// What the evaluation has really done so far. *Units*: see [`work`].
+    work: u64,
     cost_max: u64,
 }
 
@@ -44,9 +47,9 @@ pub(crate) fn evaluate<'a>(
     lookup: Option<VariableLookup<'a, '_>>,
     cost_max: u64,
 ) -> (EvalResult<'a>, u64) {
-    let mut run = Run { bindings, lookup, locals: Vec::new(), cost: 0, cost_max };
+    let mut run = Run { bindings, lookup, locals: Vec::new(), cost: 0, work: 0, cost_max };
     let outcome = run.node(plan);
-    (outcome, run.cost)
+    (outcome, run.cost.max(run.cost_of_work()))
 }
 
 impl<'a> Run<'a, '_> {
@@ -67,10 +70,12 @@ impl<'a> Run<'a, '_> {
                 let value = self.node(value)?;
                 Ok(Value::Bool(Key::from_value(&value).is_some_and(|key| set.contains(&key))))
             }
-            PlanNode::List(elements) => self.list(elements),
-            PlanNode::Map(entries) => self.map(entries),
-            PlanNode::Object(name, fields) => self.object(name, fields),
-            PlanNode::Fold(fold) => self.fold(fold),
+            PlanNode::List(elements) => self.list(elements).and_then(|it| self.built(it)),
+            PlanNode::Map(entries) => self.map(entries).and_then(|it| self.built(it)),
+            PlanNode::Object(name, fields) => {
+                self.object(name, fields).and_then(|it| self.built(it))
+            }
+            PlanNode::Fold(fold) => self.fold(fold).and_then(|it| self.built(it)),
             PlanNode::OrElse(parts, is_optional) => self.or_else(parts, *is_optional),
             PlanNode::Bind(parts) => {
                 self.locals.push(Local::Waiting(&parts[0]));
@@ -102,6 +107,7 @@ impl<'a> Run<'a, '_> {
         let null = Value::Null;
         let (left, right) = (one.as_ref().unwrap_or(&null), other.as_ref().unwrap_or(&null));
         self.charge(cost::of_equality(left, right, wanted))?;
+        self.charge_equality(left, right)?;
         Ok(Value::Bool(equal(&one?, &other?) == wanted))
     }
 
@@ -137,6 +143,9 @@ impl<'a> Run<'a, '_> {
             }
         }
         let is_whole = values.len() == call.args.len();
+        if !call.grows {
+            self.charge_arguments(call.name, &values)?;
+        }
         let cost = cost::of_call(call, &values);
         self.charge(cost.unwrap_or(0) * u64::from(is_whole))?;
         if call.name == "@not_strictly_false" {
@@ -152,6 +161,9 @@ impl<'a> Run<'a, '_> {
             let (pattern, overload) = (call.pattern.as_ref(), call.overload);
             let arguments = Arguments { values: &values, pattern, overload };
             let outcome = (call.function)(&arguments);
+            if let Ok(result) = &outcome {
+                self.charge_result(result)?;
+            }
             outcome.map_err(|error| add_overload_detail(error, call.name, &values))
         };
         if cost.is_none() {

@@ -51,6 +51,6 @@ fn a_variable_cannot_refer_to_itself() {
 #[test]
 fn a_patch_above_the_request_size_limit_is_rejected() {
     let text = format!("'{}'", "x".repeat(1_000));
-    let error = chain(&text, "[$, $]", 13, "variables.v13", 1_000).unwrap_err();
+    let error = chain(&text, "[$, $]", 13, "variables.v13", 100_000).unwrap_err();
     assert_eq!(error, "the patch is larger than 3145728 bytes");
 }

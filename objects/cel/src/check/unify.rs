@@ -3,6 +3,9 @@
 //! *Source*: `checker/types.go` of cel-go. An inference is final only when the whole call matches,
 //! so every attempt can be rolled back.
 
+use std::cell::Cell;
+
+use crate::limits::{TYPE_STEPS_MAX, TYPE_STEPS_PER_NODE};
 use crate::types::Type;
 
 /// The types inferred so far for the type variables of one expression.
@@ -12,9 +15,38 @@ pub(crate) struct Substitutions {
     known: Vec<Option<Type>>,
     /// The undo log: the previous binding of each changed variable, newest last.
     changes: Vec<(u32, Option<Type>)>,
+    /// The parts of types that the current operation has visited.
+    steps: Cell<usize>,
+    /// The parts that may still be visited. Types share their parts, so a short expression can have
+    /// a huge type. Once this is zero, all results are meaningless.
+    steps_left: Cell<usize>,
 }
 
 impl Substitutions {
+    /// Starts the inference for a tree with this number of nodes.
+    pub(crate) fn new(nodes: usize) -> Self {
+        Self { steps_left: Cell::new(nodes * TYPE_STEPS_PER_NODE), ..Self::default() }
+    }
+
+    /// Returns whether the types were too large, so that the expression must be rejected.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.steps_left.get() == 0
+    }
+
+    /// Counts one visited part, and returns whether the operation may go on.
+    fn step(&self) -> bool {
+        self.steps.update(|steps| steps + 1);
+        let is_within = self.steps.get() <= TYPE_STEPS_MAX;
+        self.steps_left.update(|left| if is_within { left.saturating_sub(1) } else { 0 });
+        !self.is_exhausted()
+    }
+
+    /// Returns the type, or the error type if it is too large.
+    pub(crate) fn bounded(&self, of: Type) -> Type {
+        self.apply(&of, false);
+        if self.is_exhausted() { Type::Error } else { of }
+    }
+
     /// Returns a new, unbound type variable.
     pub(crate) fn fresh(&mut self) -> Type {
         self.known.push(None);
@@ -24,6 +56,7 @@ impl Substitutions {
     /// Returns whether each given type is assignable to the wanted type. Inferred parameters are
     /// kept only if all match.
     pub(crate) fn assign_all(&mut self, given: &[Type], wanted: &[Type]) -> bool {
+        self.steps.set(0);
         let before = self.changes.len();
         let fits = given.len() == wanted.len()
             && given.iter().zip(wanted).all(|(given, wanted)| self.fits(given, wanted));
@@ -53,6 +86,9 @@ impl Substitutions {
     }
 
     fn fits(&mut self, given: &Type, wanted: &Type) -> bool {
+        if !self.step() {
+            return true;
+        }
         if wanted.is_open() {
             let (valid, has_known) = self.substitutes(given, wanted);
             if valid || has_known {
@@ -107,7 +143,7 @@ impl Substitutions {
     /// Returns whether the type variable `open` occurs in a type, following the bindings of other
     /// variables.
     fn occurs(&self, open: &Type, within: &Type) -> bool {
-        if open == within {
+        if open == within || !self.step() {
             return true;
         }
         match self.find(within) {
@@ -119,10 +155,16 @@ impl Substitutions {
     /// Substitutes all bound type variables in a type. If `closed` is set, unbound variables become
     /// `dyn`.
     pub(crate) fn apply(&self, to: &Type, closed: bool) -> Type {
+        self.steps.set(0);
+        self.substitute(to, closed)
+    }
+
+    fn substitute(&self, to: &Type, closed: bool) -> Type {
         match self.find(to) {
-            Some(known) => self.apply(&known, closed),
+            _ if !self.step() => Type::Error,
+            Some(known) => self.substitute(&known, closed),
             None if closed && to.is_open() => Type::Dyn,
-            None => to.with_parts(|part| self.apply(part, closed)),
+            None => to.with_parts(|part| self.substitute(part, closed)),
         }
     }
 }

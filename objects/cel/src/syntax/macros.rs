@@ -1,7 +1,8 @@
 //! Macros: calls that the parser turns into loops, bindings and presence tests.
 //!
 //! *Source*: `parser/macro.go`, `ext/comprehensions.go` and `ext/bindings.go` of cel-go. Costs and
-//! error positions depend on the expanded trees, so the trees are identical to cel-go's.
+//! error positions depend on the expanded trees, so the trees are identical to cel-go's, except
+//! for chains of `optMap`.
 
 use super::parser::Parser;
 use super::tree::{
@@ -62,6 +63,12 @@ pub(super) fn expand(
         _ => return Err((Some(target), args)),
     };
     Ok(builder.fold(kind, variables, target, args))
+}
+
+/// Returns whether a node binds the value of an optional, as the expansion of `optMap` does.
+fn is_optional_binding(node: &Expr) -> bool {
+    let ExprKind::Comprehension(fold) = &node.kind else { return false };
+    matches!(&fold.initial.kind, ExprKind::Call(call) if call.function == "value")
 }
 
 struct Builder<'p, 's> {
@@ -258,6 +265,13 @@ impl Builder<'_, '_> {
             let message = format!("{function}() variable name must be a simple identifier");
             return self.report(&args[0], message);
         };
+        // Unlike in cel-go, no node is copied twice, because each link of a chain would double it.
+        if target.contains(is_optional_binding) {
+            const INPUT: &str = "@__optMap_input__";
+            let input = self.ident(INPUT);
+            let mapped = self.optional_map(function, input, args);
+            return self.binding(INPUT.to_owned(), target, mapped);
+        }
         let copy = self.copy(&target);
         let has_value = self.method("hasValue", target);
         let value = self.method("value", copy);

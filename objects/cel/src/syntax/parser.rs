@@ -4,6 +4,8 @@
 //! the messages are the same. It reports no further error until a token matches again. Recursion is
 //! bounded by [`limits::NESTING_MAX`].
 
+use std::collections::HashMap;
+
 use super::expected::{ExpectedTokens, FOLLOWING, PRIMARY};
 use super::operators::{LOGIC, build_balanced_tree, is_reserved, operator};
 use super::source::{CompileError, Problem, SourceText};
@@ -42,6 +44,8 @@ pub(crate) struct Parser<'s> {
     at: usize,
     /// The current nesting depth of expressions.
     depth: usize,
+    /// The heights of the subtrees that have been measured, by the ID of their root.
+    heights: HashMap<Id, usize>,
     /// Whether the parser is recovering: no token has matched since the last error.
     is_recovering: bool,
     /// Whether `cel.bind` is a macro.
@@ -62,9 +66,17 @@ pub(crate) fn parse(text: &str, binds: bool) -> Result<ParsedExpression, Compile
     }
     let mut problems = Vec::new();
     let tokens = tokens(&source, &mut problems);
-    let (is_recovering, places) = (false, Vec::new());
-    let mut parser =
-        Parser { source: &source, tokens, at: 0, depth: 0, is_recovering, binds, places, problems };
+    let mut parser = Parser {
+        source: &source,
+        tokens,
+        at: 0,
+        depth: 0,
+        heights: HashMap::new(),
+        is_recovering: false,
+        binds,
+        places: Vec::new(),
+        problems,
+    };
     let root = parser.parse_root();
     let (places, problems) = (parser.places, parser.problems);
     match root {
@@ -79,10 +91,27 @@ impl<'s> Parser<'s> {
         if self.peek().kind != TokenKind::End {
             self.unexpected(ExpectedTokens::one("<EOF>"));
         }
-        if root.is_deeper_than(limits::TREE_DEPTH_MAX) {
+        self.check_height(&root)?;
+        Ok(root)
+    }
+
+    /// Rejects a tree that is too deep. Each loop that deepens a tree calls this at every step,
+    /// because even dropping a very deep tree would overflow the stack.
+    fn check_height(&mut self, tree: &Expr) -> Parse<()> {
+        if self.height(tree) > limits::TREE_DEPTH_MAX {
             return Err(self.too_deep("max recursion depth exceeded".to_owned()));
         }
-        Ok(root)
+        Ok(())
+    }
+
+    fn height(&mut self, tree: &Expr) -> usize {
+        if let Some(known) = self.heights.get(&tree.id) {
+            return *known;
+        }
+        let below = tree.children().into_iter().map(|child| self.height(child)).max();
+        let Some(below) = below else { return 1 };
+        self.heights.insert(tree.id, below + 1);
+        below + 1
     }
 
     fn peek(&self) -> SyntaxToken<'s> {
@@ -231,6 +260,7 @@ impl<'s> Parser<'s> {
     fn operators(&mut self, level: u8) -> Parse<Expr> {
         let mut left = self.unary()?;
         while let Some((function, binds)) = operator(self.peek()).filter(|(_, b)| *b >= level) {
+            self.check_height(&left)?;
             if binds <= LOGIC {
                 left = self.logic(function, binds, left)?;
                 continue;
@@ -283,6 +313,7 @@ impl<'s> Parser<'s> {
     fn member(&mut self) -> Parse<Expr> {
         let mut target = self.primary()?;
         loop {
+            self.check_height(&target)?;
             let mark = self.peek();
             if self.accept(".").is_some() {
                 target = self.field_or_method(target, mark)?;

@@ -167,14 +167,14 @@ impl Expr {
         }
     }
 
-    /// Returns whether any node is deeper than `max`.
-    pub(crate) fn is_deeper_than(&self, max: usize) -> bool {
-        let mut nodes = vec![(self, 1)];
-        while let Some((node, depth)) = nodes.pop() {
-            if depth > max {
+    /// Returns whether this node or one below it passes a test.
+    pub(crate) fn contains(&self, test: impl Fn(&Expr) -> bool) -> bool {
+        let mut nodes = vec![self];
+        while let Some(node) = nodes.pop() {
+            if test(node) {
                 return true;
             }
-            nodes.extend(node.children().into_iter().map(|child| (child, depth + 1)));
+            nodes.extend(node.children());
         }
         false
     }

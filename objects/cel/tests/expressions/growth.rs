@@ -1,0 +1,101 @@
+//! Tests short expressions whose trees, types or values double at each step, or get very deep.
+//! Without its limit, each of them runs out of memory, of time or of stack.
+
+use engram_cel::limits::CALL_COST_MAX;
+use engram_cel::{Bindings, Environment, Failure, Program, Shape};
+use serde_json::json;
+
+/// Returns `start`, then `step` repeated, then `end`.
+fn chain(start: &str, step: &str, times: usize, end: &str) -> String {
+    format!("{start}{}{end}", step.repeat(times))
+}
+
+fn compile(text: &str) -> Result<Program, String> {
+    let environment = Environment::new().variable("self", &Shape::any()).with_bindings();
+    Program::compile(text, &environment).map_err(|error| error.to_string())
+}
+
+fn evaluate(text: &str) -> Result<Option<bool>, Failure> {
+    let names = Vec::from_iter((0..900).map(|at| format!("{at:063}")));
+    let (input, any) = (json!({"names": names, "long": "a".repeat(1 << 20)}), Shape::any());
+    let program = compile(text).expect("it compiles");
+    let outcome =
+        program.evaluate(&Bindings::new().json("self", &input, &any), CALL_COST_MAX).outcome;
+    outcome.map(|value| value.as_bool())
+}
+
+fn assert_too_expensive(texts: &[String]) {
+    for text in texts {
+        assert_eq!(evaluate(text), Err(Failure::TooExpensive), "{text:.200}");
+    }
+}
+
+#[test]
+fn a_long_chain_of_optional_maps_is_evaluated() {
+    let text = chain("optional.of(0)", ".optMap(x, x + 1)", 40, ".value() == 40");
+    assert_eq!(evaluate(&text), Ok(Some(true)));
+    let text = chain("self.?missing", ".optFlatMap(x, x.?a)", 40, ".hasValue()");
+    assert_eq!(evaluate(&text), Ok(Some(false)));
+}
+
+#[test]
+fn very_deep_trees_are_rejected_without_overflowing_the_stack() {
+    let nested = chain(&"(".repeat(100), "", 0, "self") + &chain("", ".b", 480, ")").repeat(100);
+    for text in [chain("self", ".b", 49_000, ".optMap(x, x)"), chain("1", "+1", 49_000, ""), nested]
+    {
+        let error = compile(&text).expect_err("it is too deep");
+        assert!(error.ends_with("max recursion depth exceeded"), "{error:.200}");
+    }
+}
+
+#[test]
+fn types_that_double_are_rejected() {
+    let loops = String::from_iter((0..41).map(|at| format!("[[]].all(x{at}, ")));
+    let links =
+        String::from_iter((0..40).map(|at| format!("x{at} == [{{x{0}: x{0}}}] && ", at + 1)));
+    for text in
+        [chain("[1]", ".map(x, {x: x})", 40, ""), loops + &links + &chain("true", ")", 41, "")]
+    {
+        let error = compile(&text).expect_err("its types are too large");
+        assert!(error.contains("the types in the expression are too large"), "{error:.200}");
+    }
+}
+
+#[test]
+fn strings_and_lists_that_double_exceed_the_cost_limit() {
+    assert_too_expensive(&[
+        chain("[[1]]", ".map(x, x + x)", 40, ""),
+        chain("[dyn('a')]", ".map(x, x + dyn(x))", 40, ""),
+        chain("['a']", ".map(x, '%s%s'.format([x, x]))", 40, ""),
+        chain("['aa']", ".map(x, x.replace('a', x))", 6, ""),
+        "lists.range(50000).map(i, '').join(self.long)".to_owned(),
+        "lists.range(50000).map(i, bytes(self.long))".to_owned(),
+    ]);
+}
+
+#[test]
+fn work_on_values_that_share_their_parts_exceeds_the_cost_limit() {
+    // The value is built within the limit, but has 65,536 copies of the input.
+    let with = |text| chain("[self]", ".map(x, [x, x])", 16, &format!(".all(d, {text})"));
+    let uses = ["d == d", "d in [d]", "[d].indexOf(d) == 0", "sets.contains([d], [d])"];
+    assert_too_expensive(&uses.map(with));
+    let uses = ["d.flatten(16) == []", "'%s'.format([d]) == ''", "[d, d].distinct() == []"];
+    assert_too_expensive(&uses.map(with));
+}
+
+#[test]
+fn very_deep_values_exceed_the_cost_limit() {
+    let step = format!(".map(x, dyn({}x{}))", "[".repeat(200), "]".repeat(200));
+    assert_too_expensive(&[chain("[dyn(1)]", &step, 200, "")]);
+}
+
+#[test]
+fn quadratic_rules_near_the_cost_limit_of_kubernetes_still_pass() {
+    for text in [
+        "cel.bind(names, self.names.map(n, n + ''), self.names.all(n, string(n) in names))",
+        "sets.contains(self.names.map(n, string(n)), self.names.filter(n, true))",
+        "self.names.slice(0, 450).all(n, n in self.names + self.names)",
+    ] {
+        assert_eq!(evaluate(text), Ok(Some(true)), "{text}");
+    }
+}
