@@ -132,6 +132,12 @@ pub(super) fn of_definitions() -> Vec<Shape> {
                 "required": list(n, |at| format!("p{at}").into()),
                 "x-kubernetes-validations": list(n, |_| rule.clone())})
         }),
+        of("defaults that double at each level", 10, &[422], |_| {
+            (0..25).fold(json!({"type": "string"}), |inner, _| {
+                json!({"type": "array", "default": [{}, {}],
+                    "items": {"type": "object", "properties": {"a": inner}}})
+            })
+        }),
         of("a rule above a long name with many fields", 400, &[422], |n| {
             let inner = json!({"type": "object", "properties": objects(n)});
             json!({"type": "object", "properties": {"x".repeat(250 * n): inner},

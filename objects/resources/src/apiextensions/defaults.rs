@@ -18,6 +18,14 @@ pub(super) fn check(path: &str, schema: &Value) -> FieldErrors {
     let mut root = schema.clone();
     root["x-kubernetes-embedded-resource"] = true.into();
     let Ok(read) = StructuralSchema::read(&root) else { return FieldErrors::new() };
+    if !read.has_bounded_defaults() {
+        let mut errors = FieldErrors::new();
+        errors.forbidden(
+            &FieldPath::new(path),
+            "the defaults, with the defaults inside them, exceed 16 MiB",
+        );
+        return errors;
+    }
     let rules = LazyCell::new(|| SchemaRules::compile_if_bounded(schema));
     let rules = || rules.as_ref().map(SchemaRules::root);
     let mut check = DefaultCheck {

@@ -3,7 +3,7 @@
 use engram_schema::decode::{self, Limits};
 use engram_schema::patch::{PatchError, PatchErrorClass, json_patch};
 use engram_schema::protobuf;
-use engram_schema::structural::{SchemaPath, checks};
+use engram_schema::structural::{SchemaPath, StructuralSchema, checks};
 use serde_json::{Value, json};
 
 fn patched(document: &Value, operations: impl Iterator<Item = Value>) -> Result<Value, PatchError> {
@@ -103,5 +103,29 @@ fn crd_schema_errors_use_bounded_memory() {
         let faults = checks::check(&SchemaPath::Root("schema"), &schema).faults;
         let bytes: usize = faults.iter().map(|fault| fault.path.len()).sum();
         assert!((1..9 << 20).contains(&bytes), "{bytes}");
+    }
+}
+
+#[test]
+fn defaults_that_multiply_each_other_are_found_without_applying_them() {
+    let object = |inner: Value| json!({"type": "object", "properties": {"a": inner}});
+    let levels: [fn(Value) -> Value; 3] = [
+        |item| json!({"type": "array", "default": [{}, {}], "items": item}),
+        |item| {
+            json!({"type": "object", "default": {"b": {}, "c": {}},
+                "additionalProperties": item})
+        },
+        |mut item| {
+            item["default"] = json!({});
+            json!({"type": "array", "default": [null, null], "items": item})
+        },
+    ];
+    for level in levels {
+        for (depth, is_bounded) in [(10, true), (29, false)] {
+            let schema =
+                (0..depth).fold(json!({"type": "string"}), |inner, _| level(object(inner)));
+            let schema = StructuralSchema::read(&object(schema)).expect("it is structural");
+            assert_eq!(schema.has_bounded_defaults(), is_bounded, "{depth}");
+        }
     }
 }
