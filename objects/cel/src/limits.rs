@@ -18,6 +18,9 @@ pub(crate) const TYPE_STEPS_MAX: usize = 2_000;
 /// The number of parts of types that the checker may visit in total, for each node of the tree.
 pub(crate) const TYPE_STEPS_PER_NODE: usize = 400;
 
+/// The limit on that total for the longest expressions.
+pub(crate) const TYPE_STEPS_TOTAL_MAX: usize = 4_000_000;
+
 /// The cost limit for one evaluation.
 ///
 /// *Source*: `PerCallLimit` of Kubernetes; about a tenth of a second.

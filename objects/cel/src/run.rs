@@ -29,6 +29,8 @@ pub(crate) struct Run<'a, 'b> {
     cost: u64,
     /// What the evaluation has really done so far. *Units*: see [`work`].
     work: u64,
+    /// The nodes and attributes that are being evaluated.
+    depth: usize,
     cost_max: u64,
 }
 
@@ -47,7 +49,8 @@ pub(crate) fn evaluate<'a>(
     lookup: Option<VariableLookup<'a, '_>>,
     cost_max: u64,
 ) -> (EvalResult<'a>, u64) {
-    let mut run = Run { bindings, lookup, locals: Vec::new(), cost: 0, work: 0, cost_max };
+    let mut run =
+        Run { bindings, lookup, locals: Vec::new(), cost: 0, work: 0, depth: 0, cost_max };
     let outcome = run.node(plan);
     (outcome, run.cost.max(run.cost_of_work()))
 }
@@ -59,6 +62,12 @@ impl<'a> Run<'a, '_> {
     }
 
     fn node(&mut self, node: &'a PlanNode) -> EvalResult<'a> {
+        self.enter()?;
+        let outcome = self.node_by_kind(node);
+        self.leave(outcome)
+    }
+
+    fn node_by_kind(&mut self, node: &'a PlanNode) -> EvalResult<'a> {
         match node {
             PlanNode::Constant(value) => Ok(value.clone()),
             PlanNode::Attribute(attribute) => self.charged_attribute(attribute),
@@ -106,8 +115,8 @@ impl<'a> Run<'a, '_> {
         let [one, other] = [self.arg(&sides[0])?, self.arg(&sides[1])?];
         let null = Value::Null;
         let (left, right) = (one.as_ref().unwrap_or(&null), other.as_ref().unwrap_or(&null));
-        self.charge(cost::of_equality(left, right, wanted))?;
         self.charge_equality(left, right)?;
+        self.charge(cost::of_equality(left, right, wanted))?;
         Ok(Value::Bool(equal(&one?, &other?) == wanted))
     }
 
@@ -143,9 +152,7 @@ impl<'a> Run<'a, '_> {
             }
         }
         let is_whole = values.len() == call.args.len();
-        if !call.grows {
-            self.charge_arguments(call.name, &values)?;
-        }
+        self.charge_arguments(call.name, &values[usize::from(call.grows)..])?;
         let cost = cost::of_call(call, &values);
         self.charge(cost.unwrap_or(0) * u64::from(is_whole))?;
         if call.name == "@not_strictly_false" {
@@ -299,6 +306,8 @@ impl<'a> Run<'a, '_> {
         first: Value<'a>,
         second: Value<'a>,
     ) -> Result<bool, Failure> {
+        self.charge_text(&first)?;
+        self.charge_text(&second)?;
         self.locals.truncate(place + 1);
         self.locals.push(Local::Known(Ok(first)));
         if fold.two {

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use crate::limits::{TYPE_STEPS_MAX, TYPE_STEPS_PER_NODE};
+use crate::limits::{TYPE_STEPS_MAX, TYPE_STEPS_PER_NODE, TYPE_STEPS_TOTAL_MAX};
 use crate::types::Type;
 
 /// The types inferred so far for the type variables of one expression.
@@ -25,7 +25,8 @@ pub(crate) struct Substitutions {
 impl Substitutions {
     /// Starts the inference for a tree with this number of nodes.
     pub(crate) fn new(nodes: usize) -> Self {
-        Self { steps_left: Cell::new(nodes * TYPE_STEPS_PER_NODE), ..Self::default() }
+        let steps = TYPE_STEPS_TOTAL_MAX.min(nodes * TYPE_STEPS_PER_NODE);
+        Self { steps_left: Cell::new(steps), ..Self::default() }
     }
 
     /// Returns whether the types were too large, so that the expression must be rejected.

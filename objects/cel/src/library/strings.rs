@@ -85,9 +85,8 @@ fn last_index_of<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {
     if from >= length {
         return Ok(Value::Int(-1));
     }
-    let starts = text[..byte_at(text, from + 1)].char_indices().rev();
-    let at = starts.map(|(at, _)| at).find(|at| text[*at..].starts_with(&**part));
-    Ok(match_index(text, at))
+    let end = text.floor_char_boundary(byte_at(text, from) + part.len());
+    Ok(match_index(text, text[..end].rfind(&**part)))
 }
 
 fn replace<'a>(arguments: &Arguments<'_, 'a>) -> EvalResult<'a> {

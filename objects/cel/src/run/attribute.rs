@@ -25,6 +25,12 @@ impl<'a> Run<'a, '_> {
     }
 
     fn attribute(&mut self, attribute: &'a Attribute) -> EvalResult<'a> {
+        self.enter()?;
+        let outcome = self.root_and_steps(attribute);
+        self.leave(outcome)
+    }
+
+    fn root_and_steps(&mut self, attribute: &'a Attribute) -> EvalResult<'a> {
         let root = match (&attribute.root, self.lookup) {
             (Root::Global(name), Some(lookup)) if name == VARIABLES => {
                 match attribute.steps.first().map(|step| &step.key) {
@@ -109,10 +115,11 @@ impl<'a> Run<'a, '_> {
         if !matches!(found, Ok(None)) {
             self.charge(1)?;
         }
-        if let Ok(Some(value)) = &found
-            && let Some(reason) = schema_mismatch(of, &key, value)
-        {
-            return Err(Failure::error(format!("invalid data, {reason}")));
+        if let Ok(Some(value)) = &found {
+            self.charge_text(value)?;
+            if let Some(reason) = schema_mismatch(of, &key, value) {
+                return Err(Failure::error(format!("invalid data, {reason}")));
+            }
         }
         found
     }

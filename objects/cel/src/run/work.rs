@@ -13,6 +13,11 @@ use crate::limits::TREE_DEPTH_MAX;
 use crate::value::{EvalResult, Failure, List, Map, Text, Value};
 
 const VALUE_BYTES: u64 = 32;
+const ENTRY_BYTES: u64 = 128;
+/// The work for each node, because Kubernetes counts nothing for constants and conditionals.
+const NODE_WORK: u64 = 4;
+/// The largest built value that may be compared. A comparison with a set copies it.
+const COMPARED_BYTES_MAX: u64 = 32 << 20;
 const WORK_PER_COST: u64 = 128;
 const READ_DISCOUNT: u64 = 8;
 /// The longest number that a clause such as `%.1000f` produces.
@@ -23,8 +28,8 @@ const NUMBER_BYTES_MAX: u64 = 1_500;
 enum Walk {
     /// Checks the depth of the lists and maps that the expression has built.
     Depth,
-    /// Accounts for reading the value this many times.
-    Read(u64),
+    /// Accounts for reading the value.
+    Read,
     /// Accounts for a copy of the value.
     Copy,
 }
@@ -45,16 +50,53 @@ impl<'a> Run<'a, '_> {
         self.walk(&value, Walk::Depth, 0).map(|()| value)
     }
 
-    /// Accounts for `==`, which ends at once for values of different sizes.
+    /// Begins a node. Lazy bindings are evaluated on top of their first use, so the depth of the
+    /// tree does not bound the stack.
+    pub(super) fn enter(&mut self) -> Result<(), Failure> {
+        self.depth += 1;
+        self.add_work(if self.depth > 2 * TREE_DEPTH_MAX { u64::MAX } else { NODE_WORK })
+    }
+
+    /// Ends a node. An error may quote a long value.
+    pub(super) fn leave(&mut self, outcome: EvalResult<'a>) -> EvalResult<'a> {
+        self.depth -= 1;
+        match &outcome {
+            Err(Failure::Error(text)) => self.add_work(text.len() as u64 / READ_DISCOUNT)?,
+            Err(Failure::NoSuchKey(key)) => self.add_work(key.len() as u64 / READ_DISCOUNT)?,
+            _ => {}
+        }
+        outcome
+    }
+
+    /// Accounts for `==`, which ends at once for lists or maps of different sizes.
     pub(super) fn charge_equality(
         &mut self,
         one: &Value<'_>,
         other: &Value<'_>,
     ) -> Result<(), Failure> {
-        if has_built_parts(one) && one.cost_size() == other.cost_size() {
-            self.walk(one, Walk::Read(1), 0)?;
+        self.add_work((text_bytes(one) + text_bytes(other)) / READ_DISCOUNT)?;
+        if (has_built_parts(one) || has_built_parts(other)) && one.cost_size() == other.cost_size()
+        {
+            self.read(one, 1)?;
+            self.read(other, 1)?;
         }
         Ok(())
+    }
+
+    /// Accounts for reading a built value. Kubernetes' costs limit how often the input is read.
+    fn read(&mut self, value: &Value<'_>, times: u64) -> Result<(), Failure> {
+        if !has_built_parts(value) {
+            return Ok(());
+        }
+        let before = self.work;
+        self.walk(value, Walk::Read, 0)?;
+        let once = self.work - before;
+        let is_too_large = once > COMPARED_BYTES_MAX / READ_DISCOUNT;
+        self.add_work(if is_too_large {
+            u64::MAX
+        } else {
+            once.saturating_mul(times.saturating_sub(1))
+        })
     }
 
     /// Accounts for a call that goes below the top level of its arguments, before it runs.
@@ -63,49 +105,65 @@ impl<'a> Run<'a, '_> {
         name: &str,
         values: &[Value<'_>],
     ) -> Result<(), Failure> {
-        let (walk, more) = match (name, values) {
+        self.add_work(values.iter().map(text_bytes).sum::<u64>() / READ_DISCOUNT)?;
+        let added = match (name, values) {
             ("@in", [_, Value::Map(_)]) => return Ok(()),
             ("@in" | "includes" | "indexOf" | "lastIndexOf", _)
-            | ("isSorted" | "sum" | "max" | "min", _) => (Walk::Read(1), 0),
-            ("distinct" | "sets.contains" | "sets.intersects" | "sets.equivalent", _) => {
-                (Walk::Read(values.iter().map(Value::cost_size).min().unwrap_or(1)), 0)
+            | ("isSorted" | "sum" | "max" | "min", _) => {
+                return values.iter().try_for_each(|value| self.read(value, 1));
             }
-            ("flatten", _) | ("join", [_]) => (Walk::Copy, 0),
-            ("_+_", [Value::List(list), _]) if list.distinct_kind().is_some() => (Walk::Copy, 0),
-            ("join", [list, separator]) => (Walk::Copy, list.cost_size() * text_bytes(separator)),
-            ("format", [Value::String(text), _]) => {
-                (Walk::Copy, text.matches("%.").count() as u64 * NUMBER_BYTES_MAX)
+            ("distinct" | "sets.contains" | "sets.intersects" | "sets.equivalent", _) => {
+                let times = values.iter().map(Value::cost_size).min().unwrap_or(1);
+                return values.iter().try_for_each(|value| self.read(value, times));
+            }
+            ("cel.@mapInsert", [Value::Map(entries)]) => {
+                return self.add_work(entries.len() as u64 * ENTRY_BYTES);
             }
             ("replace", [Value::String(text), Value::String(old), new, count @ ..]) => {
                 let count = if let [Value::Int(count)] = count { *count } else { -1 };
                 let found = text.matches(&**old).take(count.try_into().unwrap_or(usize::MAX));
                 return self.add_work(found.count() as u64 * text_bytes(new));
             }
+            ("flatten", _) | ("join", [_]) => 0,
+            ("_+_", [Value::List(list), _]) if list.distinct_kind().is_some() => 0,
+            ("join", [list, separator]) => list.cost_size() * text_bytes(separator),
+            ("format", [Value::String(text), _]) => {
+                text.matches("%.").count() as u64 * NUMBER_BYTES_MAX
+            }
             _ => return Ok(()),
         };
-        self.add_work(more)?;
-        // Kubernetes' costs limit how often the input itself is read.
-        let mut values =
-            values.iter().filter(|it| matches!(walk, Walk::Copy) || has_built_parts(it));
-        values.try_for_each(|value| self.walk(value, walk, 0))
+        self.add_work(added)?;
+        values.iter().try_for_each(|value| self.walk(value, Walk::Copy, 0))
+    }
+
+    /// Accounts for a string or bytes that nothing else shares, such as a decoded field.
+    pub(super) fn charge_text(&mut self, value: &Value<'_>) -> Result<(), Failure> {
+        match value {
+            Value::String(Text::Shared(text)) if Arc::strong_count(text) == 1 => {}
+            Value::Bytes(bytes) if Arc::strong_count(bytes) == 1 => {}
+            _ => return Ok(()),
+        }
+        self.add_work(text_bytes(value))
     }
 
     /// Accounts for what a call has allocated. A result that shares an argument is free.
     pub(super) fn charge_result(&mut self, result: &Value<'_>) -> Result<(), Failure> {
-        self.add_work(match result {
-            Value::String(Text::Shared(text)) if Arc::strong_count(text) == 1 => text.len() as u64,
-            Value::Bytes(bytes) if Arc::strong_count(bytes) == 1 => bytes.len() as u64,
+        match result {
             Value::List(List::Made(list) | List::Merged(list, _))
                 if Arc::strong_count(list) == 1 =>
             {
-                list.len() as u64 * VALUE_BYTES
+                self.add_work(list.len() as u64 * VALUE_BYTES)?;
+                list.iter().try_for_each(|element| self.charge_text(element))
             }
             Value::Map(Map::Made(map)) if Arc::strong_count(map) == 1 => {
-                return self.walk(result, Walk::Copy, 0);
+                self.walk(result, Walk::Copy, 0)
             }
-            Value::Optional(_) => return self.walk(result, Walk::Depth, 0),
-            _ => 0,
-        })
+            Value::Optional(Some(inner)) => {
+                self.charge_text(inner)?;
+                self.walk(result, Walk::Depth, 0)
+            }
+            other => self.charge_text(other),
+        }
     }
 
     fn walk(&mut self, value: &Value<'_>, walk: Walk, depth: usize) -> Result<(), Failure> {
@@ -113,7 +171,7 @@ impl<'a> Run<'a, '_> {
         self.add_work(match walk {
             Walk::Depth if depth > TREE_DEPTH_MAX => u64::MAX,
             Walk::Depth => VALUE_BYTES / READ_DISCOUNT,
-            Walk::Read(times) => (bytes / READ_DISCOUNT).saturating_mul(times.max(1)),
+            Walk::Read => bytes / READ_DISCOUNT,
             Walk::Copy => bytes,
         })?;
         let mut inner = |value: &Value<'_>| self.walk(value, walk, depth + 1);
@@ -144,6 +202,7 @@ fn text_bytes(value: &Value<'_>) -> u64 {
     match value {
         Value::String(text) => text.len() as u64,
         Value::Bytes(bytes) => bytes.len() as u64,
+        Value::Optional(Some(inner)) => text_bytes(inner),
         _ => 0,
     }
 }

@@ -1,6 +1,7 @@
 //! Tests short expressions whose trees, types or values double at each step, or get very deep.
 //! Without its limit, each of them runs out of memory, of time or of stack.
 
+use engram_cel::definition::SchemaRules;
 use engram_cel::limits::CALL_COST_MAX;
 use engram_cel::{Bindings, Environment, Failure, Program, Shape};
 use serde_json::json;
@@ -85,8 +86,55 @@ fn work_on_values_that_share_their_parts_exceeds_the_cost_limit() {
 
 #[test]
 fn very_deep_values_exceed_the_cost_limit() {
-    let step = format!(".map(x, dyn({}x{}))", "[".repeat(200), "]".repeat(200));
-    assert_too_expensive(&[chain("[dyn(1)]", &step, 200, "")]);
+    let step = format!(".map(x, dyn({}x{}))", "[".repeat(80), "]".repeat(80));
+    assert_too_expensive(&[chain("[dyn(1)]", &step, 400, "")]);
+}
+
+#[test]
+fn a_chain_of_lazy_bindings_does_not_overflow_the_stack() {
+    let binding = chain("cel.bind(a, a", "+1", 400, ", ");
+    assert_too_expensive(&[chain("cel.bind(a, 0, ", &binding, 50, &chain("a", ")", 51, ""))]);
+}
+
+#[test]
+fn steps_that_kubernetes_does_not_count_exceed_the_cost_limit() {
+    let with_long =
+        |text: &str| chain("[dyn('a')]", ".map(x, x + dyn(x))", 24, &format!(".all(s, {text})"));
+    assert_too_expensive(&[
+        "[lists.range(400000)].all(l, l.all(i, !l.exists_one(j, false)))".to_owned(),
+        "[lists.range(20000).transformMap(i, v, v)].all(m, lists.range(4000).map(i, \
+         [0].transformMapEntry(k, v, m)).size() > 0)"
+            .to_owned(),
+        with_long("lists.range(100000).all(i, size(s) > 0)"),
+        with_long("lists.range(100000).all(i, s != '')"),
+        with_long(&chain(&"dyn({})[s] || (".repeat(200), ")", 0, &chain("true", ")", 200, ""))),
+    ]);
+}
+
+#[test]
+fn sets_and_decoded_fields_of_a_custom_object_count_towards_the_cost_limit() {
+    let set =
+        json!({"type": "array", "items": {"type": "string"}, "x-kubernetes-list-type": "set"});
+    let fields = json!({"set": set, "long": {"type": "string"},
+        "data": {"type": "string", "format": "byte"}});
+    let object = json!({"set": ["a"], "long": "a".repeat(1 << 20), "data": "AAAA".repeat(1 << 18)});
+    for rule in [
+        chain("[self.long]", ".map(x, [x, x])", 16, ".all(d, self.set != dyn([d]))"),
+        "lists.range(50000).map(i, self.data).size() > 0".to_owned(),
+    ] {
+        let rules = json!([{"rule": rule}]);
+        let schema =
+            json!({"type": "object", "properties": fields, "x-kubernetes-validations": rules});
+        let faults = SchemaRules::compile(&schema).expect("it has rules").evaluate(&object, None);
+        assert!(faults[0].detail.contains("actual cost limit exceeded"), "{faults:?}");
+    }
+}
+
+#[test]
+fn the_last_index_before_an_offset_is_found_in_linear_time() {
+    let text = "self.long.lastIndexOf(self.long.substring(500000) + 'b', 1000000) == -1 \
+                && 'aéaéa'.lastIndexOf('aé', 2) == 2 && 'aéaéa'.lastIndexOf('éa', 2) == 1";
+    assert_eq!(evaluate(text), Ok(Some(true)));
 }
 
 #[test]
