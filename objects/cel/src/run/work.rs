@@ -1,7 +1,7 @@
 //! Counts the work that Kubernetes' costs leave out.
 //!
 //! Those costs look only at the top level of a call's arguments. But values share their parts, so a
-//! few cheap steps can build a value that takes for ever to compare or copy. An evaluation therefore
+//! few cheap steps can build a value that is too large to compare or copy. An evaluation therefore
 //! costs at least what its work amounts to, which is far less for ordinary expressions.
 //!
 //! *Units*: bytes that are allocated. Reading a value counts for an eighth of its size.

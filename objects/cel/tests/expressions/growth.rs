@@ -131,7 +131,7 @@ fn sets_and_decoded_fields_of_a_custom_object_count_towards_the_cost_limit() {
 }
 
 #[test]
-fn the_last_index_before_an_offset_is_found_in_linear_time() {
+fn the_last_index_before_an_offset_is_found_in_long_and_non_ascii_text() {
     let text = "self.long.lastIndexOf(self.long.substring(500000) + 'b', 1000000) == -1 \
                 && 'aéaéa'.lastIndexOf('aé', 2) == 2 && 'aéaéa'.lastIndexOf('éa', 2) == 1";
     assert_eq!(evaluate(text), Ok(Some(true)));
