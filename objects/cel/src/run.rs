@@ -27,7 +27,7 @@ pub(crate) struct Run<'a, 'b> {
     /// The variables of the enclosing comprehensions, indexed by slot.
     locals: Vec<Local<'a>>,
     cost: u64,
-    /// What the evaluation has really done so far. *Units*: see [`work`].
+    /// The work of the evaluation so far. *Units*: see [`work`].
     work: u64,
     /// The nodes and attributes that are being evaluated.
     depth: usize,

@@ -5,7 +5,7 @@ use crate::Value;
 
 /// The size that all defaults of a schema may have together, with the defaults inside them applied.
 const DEFAULTS_BYTES_MAX: usize = 16 << 20;
-/// What an object with members counts towards that size, so that 131,072 objects fill it.
+/// The size that is counted for each object with members. 131,072 objects reach the limit.
 const OBJECT_BYTES: usize = 128;
 const VALUE_BYTES: usize = 8;
 
