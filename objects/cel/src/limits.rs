@@ -1,6 +1,6 @@
-//! The limits on CEL expressions. Most are Kubernetes' limits, so that Engram accepts every
-//! expression that Kubernetes accepts. Engram's own limits protect the stack from deep recursion,
-//! and the server from expressions whose types or values double at each step.
+//! The limits on CEL expressions. Most are Kubernetes' limits. Engram's own limits protect the
+//! stack from deep recursion, and the server from expressions whose types or values double at each
+//! step.
 
 /// The longest expression, in code points.
 pub const EXPRESSION_LENGTH_MAX: usize = 100_000;
