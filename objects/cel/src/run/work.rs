@@ -124,7 +124,11 @@ impl<'a> Run<'a, '_> {
                 let found = text.matches(&**old).take(count.try_into().unwrap_or(usize::MAX));
                 return self.add_work(found.count() as u64 * text_bytes(new));
             }
-            ("flatten", _) | ("join", [_]) => 0,
+            ("flatten", [Value::List(list), levels @ ..]) => {
+                let levels = if let [Value::Int(levels)] = levels { *levels } else { 1 };
+                return self.charge_flatten(list, levels);
+            }
+            ("join", [_]) => 0,
             ("_+_", [Value::List(list), _]) if list.distinct_kind().is_some() => 0,
             ("join", [list, separator]) => list.cost_size() * text_bytes(separator),
             ("format", [Value::String(text), _]) => {
@@ -134,6 +138,17 @@ impl<'a> Run<'a, '_> {
         };
         self.add_work(added)?;
         values.iter().try_for_each(|value| self.walk(value, Walk::Copy, 0))
+    }
+
+    /// Accounts for the elements that `flatten` visits. The result shares their contents.
+    fn charge_flatten(&mut self, list: &List<'_>, levels: i64) -> Result<(), Failure> {
+        list.iter().try_for_each(|element| {
+            self.add_work(VALUE_BYTES)?;
+            match &element {
+                Value::List(inner) if levels > 0 => self.charge_flatten(inner, levels - 1),
+                other => self.charge_text(other),
+            }
+        })
     }
 
     /// Accounts for a string or bytes that nothing else shares, such as a decoded field.

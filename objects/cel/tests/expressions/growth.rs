@@ -80,7 +80,7 @@ fn work_on_values_that_share_their_parts_exceeds_the_cost_limit() {
     let with = |text| chain("[self]", ".map(x, [x, x])", 16, &format!(".all(d, {text})"));
     let uses = ["d == d", "d in [d]", "[d].indexOf(d) == 0", "sets.contains([d], [d])"];
     assert_too_expensive(&uses.map(with));
-    let uses = ["d.flatten(16) == []", "'%s'.format([d]) == ''", "[d, d].distinct() == []"];
+    let uses = ["'%s'.format([d]) == ''", "[d, d].distinct() == []"];
     assert_too_expensive(&uses.map(with));
 }
 
@@ -146,4 +146,18 @@ fn quadratic_rules_near_the_cost_limit_of_kubernetes_still_pass() {
     ] {
         assert_eq!(evaluate(text), Ok(Some(true)), "{text}");
     }
+}
+
+#[test]
+fn flattening_does_not_pay_for_the_contents_of_its_elements() {
+    let text = "lists.range(200).all(i, [[self], [self.long]].flatten().size() == 2)";
+    assert_eq!(evaluate(text), Ok(Some(true)));
+}
+
+#[test]
+fn flattening_pays_for_each_element_that_it_visits() {
+    assert_too_expensive(&[
+        chain("[self.names]", ".map(x, [x, x])", 16, ".flatten(20)"),
+        "[lists.range(50000).map(i, [])].all(l, l.all(e, l.flatten() == []))".to_owned(),
+    ]);
 }
