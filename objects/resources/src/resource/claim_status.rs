@@ -56,13 +56,11 @@ fn allocated_devices(status: &Value) -> HashSet<DeviceId<'_>> {
 
 /// Drops the status of devices that this update deallocates, as older clients leave it in place.
 pub(super) fn drop_deallocated(new: &mut Value, old: &Value) {
-    let status = new["status"].clone();
-    let (before, after) = (allocated_devices(&old["status"]), allocated_devices(&status));
+    let after = allocated_devices(&new["status"]);
+    let mut deallocated = allocated_devices(&old["status"]);
+    deallocated.retain(|id| !after.contains(id));
     if let Some(Value::Array(entries)) = edit::find(new, "status.devices") {
-        entries.retain(|entry| {
-            let id = DeviceId::of(entry);
-            after.contains(&id) || !before.contains(&id)
-        });
+        entries.retain(|entry| !deallocated.contains(&DeviceId::of(entry)));
     }
 }
 
