@@ -2,10 +2,16 @@
 //!
 //! Invariant: absent, null and empty values read the same, like Go's zero values.
 
+use std::io;
+
 use api_storage::storage::Revision;
 use bytes::Bytes;
 use schema::Value;
 use serde_json::Map;
+
+/// The size from which JSON gets a buffer of the right size at once. The allocator keeps each
+/// buffer that a growing vector leaves behind for seconds, which would more than double the memory.
+const LARGE_JSON_BYTES: usize = 1 << 20;
 
 /// Returns the metadata of an object, creating it if it is missing.
 pub fn metadata_mut(object: &mut Value) -> &mut Map<String, Value> {
@@ -120,9 +126,34 @@ pub(crate) fn convert_whole_floats(value: &mut Value) {
 
 /// Serializes an object.
 pub(crate) fn to_json(object: &Value) -> Bytes {
-    let mut out = Vec::with_capacity(1024);
+    let mut first = JsonMeter { json: Vec::with_capacity(1024), bytes: 0 };
+    put(&mut first, object);
+    if first.bytes == first.json.len() {
+        return first.json.into();
+    }
+    let mut out = Vec::with_capacity(first.bytes);
     put(&mut out, object);
     out.into()
+}
+
+/// A writer that counts the bytes of JSON, and keeps them unless the JSON is large.
+struct JsonMeter {
+    json: Vec<u8>,
+    bytes: usize,
+}
+
+impl io::Write for JsonMeter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.bytes += bytes.len();
+        if self.bytes <= LARGE_JSON_BYTES {
+            self.json.extend_from_slice(bytes);
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Returns the bytes to store for an object's JSON.
@@ -181,6 +212,29 @@ fn put_members<'a>(
     }
 }
 
-fn put(out: &mut Vec<u8>, value: &(impl serde::Serialize + ?Sized)) {
+fn put(out: &mut impl io::Write, value: &(impl serde::Serialize + ?Sized)) {
     serde_json::to_writer(out, value).expect("a value tree always serialises");
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn json_is_complete_on_both_sides_of_the_size_that_counts_as_large() {
+        let frame = json!({"a": "", "b": 1}).to_string().len();
+        for size in [frame, LARGE_JSON_BYTES - 1, LARGE_JSON_BYTES, LARGE_JSON_BYTES + 1] {
+            let object = json!({"a": "x".repeat(size - frame), "b": 1});
+            assert!(to_json(&object) == object.to_string(), "{size} bytes");
+        }
+    }
+
+    #[test]
+    fn large_json_gets_a_buffer_of_its_own_size() {
+        let json = to_json(&json!({"items": vec!["item"; LARGE_JSON_BYTES / 2]}));
+        let buffer = json.try_into_mut().expect("nothing shares it");
+        assert_eq!(buffer.capacity(), buffer.len());
+    }
 }
