@@ -17,8 +17,8 @@ use crate::value::{
 };
 
 /// A callback that returns an admission policy's variables as a map: only the named variable, or
-/// all of them.
-pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>) -> EvalResult<'a>;
+/// all of them. It also gets the number of nested steps that are being evaluated.
+pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>, usize) -> EvalResult<'a>;
 
 /// The state of one evaluation.
 pub(crate) struct Run<'a, 'b> {

@@ -1,10 +1,11 @@
 //! Evaluates expressions for one request, within one cost budget.
 //!
-//! A variable is evaluated lazily, and only once. An expression that needs an unevaluated variable
-//! stops, and restarts once the variable has a value, so a long chain of variables takes no more
-//! stack than one expression. Only the run that completes is charged to the budget.
+//! A variable is evaluated lazily, and only once. If the stack is already deep, an expression that
+//! needs an unevaluated variable stops, and restarts once the variable has a value. So a long chain
+//! of variables takes little more stack than one expression. Only the run that completes is charged
+//! to the budget.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use serde_json::Value as Json;
@@ -12,13 +13,17 @@ use values::quote::quoted;
 
 use super::compiler::{Expression, PolicyVariables};
 use crate::authorizer::{AuthorizationCheck, Authorizer, authorizer_value, resource_check_value};
-use crate::limits::{CALL_COST_MAX, NESTING_MAX, OBJECT_COST_MAX};
+use crate::limits::{CALL_COST_MAX, OBJECT_COST_MAX};
 use crate::shape::ANY;
 use crate::value::{Entries, EvalResult, Key};
-use crate::{Bindings, Failure, List, Map, Program, Text, Value, run};
+use crate::{Bindings, Failure, Map, Program, Text, Value, run};
 
-/// The limit on work that is not charged to the budget: interrupted runs and size checks of values.
+/// The limit on the cost of interrupted runs, which are not charged to the budget.
 const OVERHEAD_MAX: u64 = 2 * OBJECT_COST_MAX;
+/// The number of nested steps up to which a variable is evaluated without a restart.
+const NESTED_DEPTH_MAX: usize = 64;
+/// The number of steps that the start of a variable's evaluation counts as.
+const VARIABLE_DEPTH: usize = 2;
 
 /// The values of the request variables that expressions can use. A missing value is null.
 #[derive(Clone, Copy, Debug)]
@@ -60,9 +65,9 @@ pub struct Evaluator<'a> {
     bindings: Bindings<'a>,
     variables: &'a PolicyVariables,
     /// The values of the variables evaluated so far, by variable index.
-    values: Vec<Option<EvalResult<'a>>>,
-    budget: u64,
-    overhead: u64,
+    values: Vec<OnceCell<EvalResult<'a>>>,
+    budget: Cell<u64>,
+    overhead: Cell<u64>,
 }
 
 /// The outcome of one run of a program.
@@ -70,6 +75,14 @@ enum RunEnd<'a> {
     Done(EvalResult<'a>),
     /// The run stopped because the variable at this index must be evaluated first.
     Needs(usize),
+}
+
+/// The reason why a run cannot have the value of a variable.
+#[derive(Clone, Copy)]
+enum Interruption {
+    /// The stack is too deep to evaluate the variable at this index.
+    Needs(usize),
+    BudgetExceeded,
 }
 
 impl<'a> Evaluator<'a> {
@@ -83,8 +96,8 @@ impl<'a> Evaluator<'a> {
             .json("request", request.request, &ANY)
             .json("params", request.params, &ANY)
             .json("namespaceObject", request.namespace, &ANY);
-        let values = vec![None; variables.list.len()];
-        Self { bindings, variables, values, budget, overhead: OVERHEAD_MAX }
+        let values = vec![OnceCell::new(); variables.list.len()];
+        Self { bindings, variables, values, budget: budget.into(), overhead: OVERHEAD_MAX.into() }
     }
 
     /// Gives expressions access to an authorizer. `resource` describes the resource of the request.
@@ -102,7 +115,7 @@ impl<'a> Evaluator<'a> {
     /// Returns the remaining cost budget.
     #[must_use]
     pub fn budget(&self) -> u64 {
-        self.budget
+        self.budget.get()
     }
 
     /// Returns the value of an expression, or its error message.
@@ -121,21 +134,21 @@ impl<'a> Evaluator<'a> {
             failure,
         };
         loop {
-            match self.run(program, self.values.len())? {
+            match self.run(program, self.values.len(), 0)? {
                 RunEnd::Done(outcome) => return Ok(outcome.map_err(failed)),
-                RunEnd::Needs(place) => self.evaluate_variable(place)?,
+                RunEnd::Needs(place) => self.evaluate_variable(place, 0)?,
             }
         }
     }
 
     /// Evaluates a variable, after first evaluating the variables that it depends on.
-    fn evaluate_variable(&mut self, place: usize) -> Result<(), BudgetExceeded> {
-        let (variables, mut waiting) = (self.variables, vec![place]);
+    fn evaluate_variable(&self, place: usize, depth: usize) -> Result<(), BudgetExceeded> {
+        let mut waiting = vec![place];
         while let Some(place) = waiting.pop() {
-            let (name, expression) = &variables.list[place];
+            let (name, expression) = &self.variables.list[place];
             let outcome = match &expression.program {
                 Err(fault) => Err(format!("compile: {fault}")),
-                Ok(program) => match self.run(program, place)? {
+                Ok(program) => match self.run(program, place, depth)? {
                     RunEnd::Done(outcome) => {
                         outcome.map_err(|reason| format!("evaluate: {reason}"))
                     }
@@ -145,58 +158,57 @@ impl<'a> Evaluator<'a> {
                     }
                 },
             };
-            if let Ok(value) = &outcome {
-                self.check_size(value, 0)?;
-            }
-            self.values[place] = Some(outcome.map_err(|reason| {
+            let outcome = outcome.map_err(|reason| {
                 Failure::error(format!("composited variable {} fails to {reason}", quoted(name)))
-            }));
+            });
+            self.values[place].get_or_init(|| outcome);
         }
         Ok(())
     }
 
-    /// Runs a program that can refer to the first `visible` variables.
-    fn run(&mut self, program: &'a Program, visible: usize) -> Result<RunEnd<'a>, BudgetExceeded> {
-        let (variables, needed) = (self.variables, Cell::new(None));
-        let lookup = |name: Option<&str>| -> EvalResult<'a> {
-            let places = match name.map(|name| variables.indexes.get(name)) {
+    /// Runs a program that can refer to the first `visible` variables, on top of `depth` steps.
+    fn run(
+        &self,
+        program: &'a Program,
+        visible: usize,
+        depth: usize,
+    ) -> Result<RunEnd<'a>, BudgetExceeded> {
+        let interruption = Cell::new(None);
+        let lookup = |name: Option<&str>, own_depth: usize| -> EvalResult<'a> {
+            let places = match name.map(|name| self.variables.indexes.get(name)) {
                 None => 0..visible,
                 Some(Some(&place)) if place < visible => place..place + 1,
                 Some(_) => 0..0,
             };
             let mut found = Entries::default();
             for place in places {
-                let Some(value) = self.values[place].clone() else {
-                    needed.set(Some(place));
+                let value = self.variable(place, depth + own_depth + VARIABLE_DEPTH);
+                let value = value.map_err(|reason| {
+                    interruption.set(Some(reason));
                     // No operator can absorb this kind of failure, so the run stops at once.
-                    return Err(Failure::TooExpensive);
-                };
-                let name = Text::Borrowed(&variables.list[place].0);
+                    Failure::TooExpensive
+                })?;
+                let name = Text::Borrowed(&self.variables.list[place].0);
                 found.entries.insert(Key::Text(name.clone()), (Value::String(name), value?));
             }
             Ok(Value::Map(Map::Made(Arc::new(found))))
         };
         let (outcome, cost) =
             run::evaluate(&program.plan, &self.bindings, Some(&lookup), CALL_COST_MAX);
-        let (account, end) = match needed.get() {
-            Some(place) => (&mut self.overhead, RunEnd::Needs(place)),
-            None => (&mut self.budget, RunEnd::Done(outcome)),
+        let (account, end) = match interruption.get() {
+            Some(Interruption::BudgetExceeded) => return Err(BudgetExceeded),
+            Some(Interruption::Needs(place)) => (&self.overhead, RunEnd::Needs(place)),
+            None => (&self.budget, RunEnd::Done(outcome)),
         };
-        *account = account.checked_sub(cost).ok_or(BudgetExceeded)?;
+        account.set(account.get().checked_sub(cost).ok_or(BudgetExceeded)?);
         Ok(end)
     }
 
-    /// Rejects a value that is too deep or too large to compare. Variables that wrap or double each
-    /// other can build such a value at little cost.
-    fn check_size(&mut self, value: &Value<'a>, depth: usize) -> Result<(), BudgetExceeded> {
-        self.overhead = self.overhead.checked_sub(1).ok_or(BudgetExceeded)?;
-        let mut check = |inner: &Value<'a>| self.check_size(inner, depth + 1);
-        match value {
-            _ if depth > NESTING_MAX => Err(BudgetExceeded),
-            Value::List(List::Made(elements)) => elements.iter().try_for_each(check),
-            Value::Map(Map::Made(made)) => made.entries.values().try_for_each(|it| check(&it.1)),
-            Value::Optional(Some(inner)) => check(inner),
-            _ => Ok(()),
+    /// Returns the value of a variable, and evaluates it if the stack has room for that.
+    fn variable(&self, place: usize, depth: usize) -> Result<EvalResult<'a>, Interruption> {
+        if self.values[place].get().is_none() && depth <= NESTED_DEPTH_MAX {
+            self.evaluate_variable(place, depth).map_err(|_| Interruption::BudgetExceeded)?;
         }
+        self.values[place].get().cloned().ok_or(Interruption::Needs(place))
     }
 }

@@ -43,6 +43,29 @@ fn a_long_chain_of_variables_does_not_overflow_the_stack() {
 }
 
 #[test]
+fn the_first_use_of_a_variable_does_not_repeat_the_work_before_it() {
+    // Kubernetes charges 810,000 for this search.
+    let search = format!("'{0}'.contains(string('{0}'))", "x".repeat(9_000));
+    let uses = String::from_iter((0..40).map(|at| format!(" && variables.v{at}")));
+    assert_eq!(chain("true", "$", 40, &(search + &uses), 1_000_000), Ok(json!(true)));
+}
+
+#[test]
+fn a_variable_may_be_as_deep_as_the_value_of_one_expression() {
+    let text = "size(variables.v500)";
+    assert_eq!(chain("0", "dyn([$])", 500, text, 100_000), Ok(json!(1)));
+}
+
+#[test]
+fn the_deepest_evaluation_at_the_end_of_a_chain_does_not_overflow_the_stack() {
+    let deepest = format!("0{}", " + size([])".repeat(510));
+    for more in [5, 10, 15, 20, 200] {
+        let text = format!("variables.v{more}");
+        assert_eq!(chain(&deepest, "$ + 1", more, &text, 100_000), Ok(json!(more)));
+    }
+}
+
+#[test]
 fn a_variable_cannot_refer_to_itself() {
     let error = chain("dyn(variables).v0", "", 0, "variables.v0", 100).unwrap_err();
     assert!(error.ends_with("fails to evaluate: no such key: v0"), "{error}");

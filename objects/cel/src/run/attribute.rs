@@ -34,8 +34,8 @@ impl<'a> Run<'a, '_> {
         let root = match (&attribute.root, self.lookup) {
             (Root::Global(name), Some(lookup)) if name == VARIABLES => {
                 match attribute.steps.first().map(|step| &step.key) {
-                    Some(StepKey::Constant(field)) => lookup(field.as_str())?,
-                    _ => lookup(None)?,
+                    Some(StepKey::Constant(field)) => lookup(field.as_str(), self.depth)?,
+                    _ => lookup(None, self.depth)?,
                 }
             }
             (root, _) => self.root(root)?,
