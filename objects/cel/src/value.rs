@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::types::Type;
 
-pub(crate) use equality::{compare, equal};
+pub(crate) use equality::{compare, equal, key_fields};
 use extension::ExtensionValue;
 pub use failure::Failure;
 pub(crate) use failure::{EvalResult, add_overload_detail};

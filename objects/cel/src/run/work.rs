@@ -10,7 +10,8 @@ use std::sync::Arc;
 
 use super::Run;
 use crate::limits::TREE_DEPTH_MAX;
-use crate::value::{EvalResult, Failure, List, Map, Text, Value};
+use crate::shape::ListKind;
+use crate::value::{EvalResult, Failure, List, Map, Text, Value, key_fields};
 
 const VALUE_BYTES: u64 = 32;
 const ENTRY_BYTES: u64 = 128;
@@ -105,7 +106,9 @@ impl<'a> Run<'a, '_> {
         name: &str,
         values: &[Value<'_>],
     ) -> Result<(), Failure> {
-        self.add_work(values.iter().map(text_bytes).sum::<u64>() / READ_DISCOUNT)?;
+        // These functions read only as much of the first string as the second one has.
+        let read = values.iter().skip(usize::from(matches!(name, "startsWith" | "endsWith")));
+        self.add_work(read.map(text_bytes).sum::<u64>() / READ_DISCOUNT)?;
         let added = match (name, values) {
             ("@in", [_, Value::Map(_)]) => return Ok(()),
             ("@in" | "includes" | "indexOf" | "lastIndexOf", _)
@@ -128,8 +131,13 @@ impl<'a> Run<'a, '_> {
                 let levels = if let [Value::Int(levels)] = levels { *levels } else { 1 };
                 return self.charge_flatten(list, levels);
             }
+            ("_+_", [Value::List(one), Value::List(other)])
+                if let Some(kind) = one.distinct_kind() =>
+            {
+                let mut elements = one.iter().chain(other.iter());
+                return elements.try_for_each(|element| self.charge_identity(kind, &element));
+            }
             ("join", [_]) => 0,
-            ("_+_", [Value::List(list), _]) if list.distinct_kind().is_some() => 0,
             ("join", [list, separator]) => list.cost_size() * text_bytes(separator),
             ("format", [Value::String(text), _]) => {
                 text.matches("%.").count() as u64 * NUMBER_BYTES_MAX
@@ -149,6 +157,16 @@ impl<'a> Run<'a, '_> {
                 other => self.charge_text(other),
             }
         })
+    }
+
+    /// Accounts for a copy of the parts that identify an element of a set or a map list.
+    fn charge_identity(&mut self, kind: &ListKind, element: &Value<'_>) -> Result<(), Failure> {
+        let Some(fields) = key_fields(kind, element) else {
+            return self.walk(element, Walk::Copy, 0);
+        };
+        self.add_work(VALUE_BYTES)?;
+        let mut fields = fields.into_iter().map(|field| field.unwrap_or(Value::Null));
+        fields.try_for_each(|field| self.walk(&field, Walk::Copy, 0))
     }
 
     /// Accounts for a string or bytes that nothing else shares, such as a decoded field.

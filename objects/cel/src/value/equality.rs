@@ -75,17 +75,22 @@ impl<'l, 'a> Elements<'l, 'a> {
 /// Returns a string that identifies an element: its key fields in a map list, otherwise its whole
 /// value.
 fn identity(kind: &ListKind, element: &Value<'_>) -> String {
-    match (kind, element) {
-        (ListKind::Map(keys), Value::Map(map)) => {
-            let field = |key: &String| match map {
-                Map::Json(json) => json.value(key),
-                Map::Made(_) => map.field(key),
-            };
-            let fields = keys.iter().map(|key| field(key).map(|value| canonical_text(&value)));
-            format!("{:?}", fields.collect::<Vec<_>>())
-        }
-        _ => canonical_text(element),
-    }
+    let Some(fields) = key_fields(kind, element) else { return canonical_text(element) };
+    let fields = fields.iter().map(|field| field.as_ref().map(canonical_text));
+    format!("{:?}", fields.collect::<Vec<_>>())
+}
+
+/// Returns the key fields of an element of a map list, or `None` for any other element.
+pub(crate) fn key_fields<'a>(
+    kind: &ListKind,
+    element: &Value<'a>,
+) -> Option<Vec<Option<Value<'a>>>> {
+    let (ListKind::Map(keys), Value::Map(map)) = (kind, element) else { return None };
+    let field = |key: &String| match map {
+        Map::Json(json) => json.value(key),
+        Map::Made(_) => map.field(key),
+    };
+    Some(keys.iter().map(field).collect())
 }
 
 fn canonical_text(value: &Value<'_>) -> String {

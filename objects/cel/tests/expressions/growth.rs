@@ -18,7 +18,8 @@ fn compile(text: &str) -> Result<Program, String> {
 
 fn evaluate(text: &str) -> Result<Option<bool>, Failure> {
     let names = Vec::from_iter((0..900).map(|at| format!("{at:063}")));
-    let (input, any) = (json!({"names": names, "long": "a".repeat(1 << 20)}), Shape::any());
+    let input = json!({"names": names, "long": "a".repeat(1 << 20), "zeros": vec![0; 100_000]});
+    let any = Shape::any();
     let program = compile(text).expect("it compiles");
     let outcome =
         program.evaluate(&Bindings::new().json("self", &input, &any), CALL_COST_MAX).outcome;
@@ -131,6 +132,34 @@ fn sets_and_decoded_fields_of_a_custom_object_count_towards_the_cost_limit() {
 }
 
 #[test]
+fn merging_lists_pays_only_for_the_parts_that_identify_their_elements() {
+    let faults = |list_type: &str, name_bytes: usize| {
+        let item = json!({"type": "object", "x-kubernetes-map-type": "atomic",
+            "properties": {"name": {"type": "string"}, "script": {"type": "string"}}});
+        let tasks = json!({"type": "array", "items": item,
+            "x-kubernetes-list-type": list_type, "x-kubernetes-list-map-keys": ["name"]});
+        let rules = json!([{"rule": "self.tasks.all(t, size(self.tasks + self.tasks) == 100)"}]);
+        let schema = json!({"type": "object", "properties": {"tasks": tasks},
+            "x-kubernetes-validations": rules});
+        let task = |at| json!({"name": format!("{at:name_bytes$}"), "script": "x".repeat(10_000)});
+        let object = json!({"tasks": Vec::from_iter((0..100).map(task))});
+        SchemaRules::compile(&schema).expect("it has rules").evaluate(&object, None)
+    };
+    assert!(faults("map", 10).is_empty(), "{:?}", faults("map", 10));
+    for faults in [faults("map", 10_000), faults("set", 10)] {
+        assert!(faults[0].detail.contains("actual cost limit exceeded"), "{faults:?}");
+    }
+}
+
+#[test]
+fn a_test_of_a_prefix_or_suffix_pays_only_for_that_part() {
+    let text = "lists.range(5000).all(i, self.long.startsWith('a') && self.long.endsWith('a'))";
+    assert_eq!(evaluate(text), Ok(Some(true)));
+    let text = "lists.range(5000).all(i, self.long.startsWith(self.long))";
+    assert_too_expensive(&[text.to_owned()]);
+}
+
+#[test]
 fn the_last_index_before_an_offset_is_found_in_long_and_non_ascii_text() {
     let text = "self.long.lastIndexOf(self.long.substring(500000) + 'b', 1000000) == -1 \
                 && 'aéaéa'.lastIndexOf('aé', 2) == 2 && 'aéaéa'.lastIndexOf('éa', 2) == 1";
@@ -157,7 +186,14 @@ fn flattening_does_not_pay_for_the_contents_of_its_elements() {
 #[test]
 fn flattening_pays_for_each_element_that_it_visits() {
     assert_too_expensive(&[
-        chain("[self.names]", ".map(x, [x, x])", 16, ".flatten(20)"),
-        "[lists.range(50000).map(i, [])].all(l, l.all(e, l.flatten() == []))".to_owned(),
+        "[lists.range(50000).map(i, [])].all(l, l.all(e, l.flatten() == []))".to_owned()
     ]);
+}
+
+#[test]
+fn flattening_exceeds_the_cost_limit_before_it_allocates_its_result() {
+    let with = |end| chain("[self.zeros]", ".map(x, [x, x])", 16, end);
+    assert_eq!(evaluate(&with(".flatten(16).size() == 65536")), Ok(Some(true)));
+    // One more level would take 200 GB.
+    assert_too_expensive(&[with(".flatten(17)")]);
 }
