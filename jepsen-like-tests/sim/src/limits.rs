@@ -19,8 +19,11 @@ pub(crate) fn draw(world: &SimWorld, plan: &SimPlan, process: ProcessName) -> Tu
         lease_checkpoint_interval: plan.lease_checkpoint_interval,
         ..Tuning::default()
     };
-    // The clients' values are small, so no batch has the usual size for compression.
-    tuning.pipeline.compressed_bytes_min = 1;
+    // The clients' values are small, so few batches have the usual size for compression. But values
+    // that imitate the log's bytes must reach the log unchanged.
+    if !world.has(Feature::LogValues) {
+        tuning.pipeline.compressed_bytes_min = 1;
+    }
     if !world.has(Feature::SmallLimits) {
         return tuning;
     }

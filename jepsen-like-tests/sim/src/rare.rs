@@ -20,6 +20,8 @@ pub enum RareState {
     CrashBetweenWriteAndSync,
     /// A record was queued just after the log had found its queue empty.
     RecordQueuedDuringMark,
+    /// A sector of a log began with a client's imitation of a group header.
+    ImitatedHeaderStored,
     /// A write went before an older write, because it was its client's turn.
     WriteOvertaken,
     /// A leader had at least four uncommitted batches.

@@ -6,6 +6,8 @@
 use raft::log::{LogFiles as _, MemoryLogFiles};
 
 use crate::random::Dice;
+use crate::rare::RareState;
+use crate::world::SimWorld;
 
 const SECTOR_BYTES: usize = 512;
 const GROUP_MAGIC: &[u8] = b"GRP\x01";
@@ -18,15 +20,19 @@ const SALT_AT: usize = 40;
 const CHECKSUM_AT: usize = 44;
 
 /// Returns copies of the log's newest group header, changed into the header of a later group.
-pub(super) fn imitate_groups(files: &MemoryLogFiles, dice: &mut Dice) -> Vec<u8> {
+pub(super) fn imitate_groups(world: &SimWorld, files: &MemoryLogFiles, dice: &mut Dice) -> Vec<u8> {
     let names = files.list().unwrap_or_default();
     let segments: Vec<_> = names.iter().filter_map(|name| files.bytes(name)).collect();
     let sectors = segments.iter().flat_map(|segment| segment.chunks(SECTOR_BYTES));
     let headers = sectors.filter_map(|sector| sector.get(..COPY_BYTES));
-    // Earlier imitations have no salt.
-    let real =
-        headers.filter(|it| it.starts_with(GROUP_MAGIC) && it[SALT_AT..CHECKSUM_AT] != [0; 4]);
-    let Some(newest) = real.max_by_key(|header| read_number(header, SEQUENCE_AT)) else {
+    let headers = headers.filter(|it| it.starts_with(GROUP_MAGIC));
+    let (imitations, real): (Vec<_>, Vec<_>) =
+        headers.partition(|it| it[SALT_AT..CHECKSUM_AT] == [0; 4]);
+    if imitations.iter().any(|it| it[CHECKSUM_AT..][..4] == checksum_of(it)) {
+        world.reach(RareState::ImitatedHeaderStored);
+    }
+    let Some(newest) = real.into_iter().max_by_key(|header| read_number(header, SEQUENCE_AT))
+    else {
         return Vec::new();
     };
     let mut header = newest.to_vec();
@@ -36,9 +42,14 @@ pub(super) fn imitate_groups(files: &MemoryLogFiles, dice: &mut Dice) -> Vec<u8>
         header[at..at + 8].copy_from_slice(&(read_number(newest, at) + step).to_le_bytes());
     }
     header[SALT_AT..CHECKSUM_AT].fill(0);
-    let checksum = crc32c::crc32c(&header[..CHECKSUM_AT]);
-    header[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&checksum.to_le_bytes());
-    header.repeat(*dice.pick(&[8, 64, 128]))
+    let checksum = checksum_of(&header);
+    header[CHECKSUM_AT..CHECKSUM_AT + 4].copy_from_slice(&checksum);
+    // A batch of 4 KiB would be compressed, and then hold no whole header.
+    header.repeat(*dice.pick(&[8, 64, 80]))
+}
+
+fn checksum_of(header: &[u8]) -> [u8; 4] {
+    crc32c::crc32c(&header[..CHECKSUM_AT]).to_le_bytes()
 }
 
 fn read_number(header: &[u8], at: usize) -> u64 {

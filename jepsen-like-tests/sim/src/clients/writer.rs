@@ -262,7 +262,8 @@ impl KeyClient {
         let member = self.rpc.dice.below(self.rpc.cluster.size());
         let files = self.rpc.cluster.disks.0[member].files.lock().clone();
         let mut value = self.new_value().into_bytes();
-        value.extend(log_values::imitate_groups(&files, &mut self.rpc.dice));
+        let world = &self.rpc.cluster.world;
+        value.extend(log_values::imitate_groups(world, &files, &mut self.rpc.dice));
         let put = pb::PutRequest { key: "log".into(), value: value.into(), ..Default::default() };
         self.send(Request::RequestPut(put)).await;
     }

@@ -140,3 +140,13 @@ fn detects_an_unauthenticated_client_that_is_granted_access() {
     let found = first_finding(Canary::SkippedAuthentication, 20, &[Feature::Users]);
     assert!(found.contains("stranger"), "{found}");
 }
+
+#[test]
+fn imitations_of_group_headers_reach_the_log_unchanged() {
+    let is_stored = |seed| {
+        let outcome = run(&Settings::only(seed, &[Feature::LogValues]));
+        assert_eq!(outcome.findings, Vec::<String>::new(), "{}", outcome.plan);
+        outcome.reached.contains_key(&RareState::ImitatedHeaderStored)
+    };
+    assert!((1..=12).any(is_stored));
+}
