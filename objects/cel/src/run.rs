@@ -16,9 +16,15 @@ use crate::value::{
     Entries, EvalResult, Failure, Key, Map, Text, Value, add_overload_detail, equal,
 };
 
-/// A callback that returns an admission policy's variables as a map: only the named variable, or
-/// all of them. It also gets the number of nested steps that are being evaluated.
-pub(crate) type VariableLookup<'a, 'b> = &'b dyn Fn(Option<&str>, usize) -> EvalResult<'a>;
+/// The access to an admission policy's variables.
+#[derive(Clone, Copy)]
+pub(crate) struct VariableLookup<'a, 'b> {
+    /// The number of variables that the expression can use.
+    pub(crate) count: usize,
+    /// Returns the variables as a map: only the named variable, or all of them. The second argument
+    /// is [`Run::suspended_depth`].
+    pub(crate) get: &'b dyn Fn(Option<&str>, Option<usize>) -> EvalResult<'a>,
+}
 
 /// The state of one evaluation.
 pub(crate) struct Run<'a, 'b> {
@@ -51,7 +57,8 @@ pub(crate) fn evaluate<'a>(
 ) -> (EvalResult<'a>, u64) {
     let mut run =
         Run { bindings, lookup, locals: Vec::new(), cost: 0, work: 0, depth: 0, cost_max };
-    let outcome = run.node(plan);
+    // The result can become a variable, and accesses to variables nest values without a literal.
+    let outcome = run.node(plan).and_then(|value| run.built(value));
     (outcome, run.cost.max(run.cost_of_work()))
 }
 

@@ -1,9 +1,9 @@
 //! Evaluates expressions for one request, within one cost budget.
 //!
-//! A variable is evaluated lazily, and only once. If the stack is already deep, an expression that
-//! needs an unevaluated variable stops, and restarts once the variable has a value. So a long chain
-//! of variables takes little more stack than one expression. Only the run that completes is charged
-//! to the budget.
+//! A variable is evaluated lazily, and only once. If an expression needs an unevaluated variable
+//! when it already holds much stack or memory, it stops, and restarts once the variable has a
+//! value. So a long chain of variables takes little more of either than one expression. Only the
+//! run that completes is charged to the budget.
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
@@ -80,7 +80,7 @@ enum RunEnd<'a> {
 /// The reason why a run cannot have the value of a variable.
 #[derive(Clone, Copy)]
 enum Interruption {
-    /// The stack is too deep to evaluate the variable at this index.
+    /// The run must end before the variable at this index is evaluated.
     Needs(usize),
     BudgetExceeded,
 }
@@ -174,7 +174,8 @@ impl<'a> Evaluator<'a> {
         depth: usize,
     ) -> Result<RunEnd<'a>, BudgetExceeded> {
         let interruption = Cell::new(None);
-        let lookup = |name: Option<&str>, own_depth: usize| -> EvalResult<'a> {
+        let get = |name: Option<&str>, own_depth: Option<usize>| -> EvalResult<'a> {
+            let depth = own_depth.map(|own_depth| depth + own_depth + VARIABLE_DEPTH);
             let places = match name.map(|name| self.variables.indexes.get(name)) {
                 None => 0..visible,
                 Some(Some(&place)) if place < visible => place..place + 1,
@@ -182,8 +183,7 @@ impl<'a> Evaluator<'a> {
             };
             let mut found = Entries::default();
             for place in places {
-                let value = self.variable(place, depth + own_depth + VARIABLE_DEPTH);
-                let value = value.map_err(|reason| {
+                let value = self.variable(place, depth).map_err(|reason| {
                     interruption.set(Some(reason));
                     // No operator can absorb this kind of failure, so the run stops at once.
                     Failure::TooExpensive
@@ -193,8 +193,8 @@ impl<'a> Evaluator<'a> {
             }
             Ok(Value::Map(Map::Made(Arc::new(found))))
         };
-        let (outcome, cost) =
-            run::evaluate(&program.plan, &self.bindings, Some(&lookup), CALL_COST_MAX);
+        let lookup = Some(run::VariableLookup { count: visible, get: &get });
+        let (outcome, cost) = run::evaluate(&program.plan, &self.bindings, lookup, CALL_COST_MAX);
         let (account, end) = match interruption.get() {
             Some(Interruption::BudgetExceeded) => return Err(BudgetExceeded),
             Some(Interruption::Needs(place)) => (&self.overhead, RunEnd::Needs(place)),
@@ -204,9 +204,11 @@ impl<'a> Evaluator<'a> {
         Ok(end)
     }
 
-    /// Returns the value of a variable, and evaluates it if the stack has room for that.
-    fn variable(&self, place: usize, depth: usize) -> Result<EvalResult<'a>, Interruption> {
-        if self.values[place].get().is_none() && depth <= NESTED_DEPTH_MAX {
+    /// Returns the value of a variable, and evaluates it if the run can wait at its depth.
+    fn variable(&self, place: usize, depth: Option<usize>) -> Result<EvalResult<'a>, Interruption> {
+        if self.values[place].get().is_none()
+            && let Some(depth @ ..=NESTED_DEPTH_MAX) = depth
+        {
             self.evaluate_variable(place, depth).map_err(|_| Interruption::BudgetExceeded)?;
         }
         self.values[place].get().cloned().ok_or(Interruption::Needs(place))

@@ -6,12 +6,13 @@ use serde_json::{Value as Json, json};
 use super::*;
 
 /// Evaluates `text` to JSON with a chain of variables. `v0` is `first`, and each of `more` further
-/// variables is `next` with `$` replaced by the previous variable.
+/// variables is `next` with `$` replaced by the previous variable, and `#` by its name.
 fn chain(first: &str, next: &str, more: usize, text: &str, budget: u64) -> Result<Json, String> {
     let mut compiler = AdmissionCompiler::new(false);
     compiler.define("v0", first);
     for at in 0..more {
-        compiler.define(&format!("v{}", at + 1), &next.replace('$', &format!("variables.v{at}")));
+        let next = next.replace('$', "variables.#").replace('#', &format!("v{at}"));
+        compiler.define(&format!("v{}", at + 1), &next);
     }
     let expression = compiler.compile(text, Purpose::Variable);
     let (variables, null) = (compiler.into_variables(), &Json::Null);
@@ -63,6 +64,28 @@ fn the_deepest_evaluation_at_the_end_of_a_chain_does_not_overflow_the_stack() {
         let text = format!("variables.v{more}");
         assert_eq!(chain(&deepest, "$ + 1", more, &text, 100_000), Ok(json!(more)));
     }
+}
+
+#[test]
+fn variables_that_contain_each_other_exceed_the_budget() {
+    for next in ["dyn(variables)", "dyn(variables.?#)", "variables.?#"] {
+        let outcome = chain("1", next, 600, "dyn(variables.v600) != null", 1_000_000);
+        assert_eq!(outcome, Err(BudgetExceeded.to_string()), "{next}");
+    }
+}
+
+#[test]
+fn each_use_of_all_variables_is_charged() {
+    let text = "lists.range(2000).all(i, dyn(variables) != null)";
+    assert_eq!(chain("1", "1", 1_000, text, 1_000_000), Err(BudgetExceeded.to_string()));
+}
+
+#[test]
+fn an_expression_that_holds_much_memory_releases_it_before_a_variable_is_evaluated() {
+    // Each restart repeats the list, until the cost of the interrupted runs reaches its limit.
+    let uses = String::from_iter((0..50).map(|at| format!(" && variables.v{at}")));
+    let text = format!("size(lists.range(500000)) > 0{uses}");
+    assert_eq!(chain("true", "true", 50, &text, 1_000_000), Err(BudgetExceeded.to_string()));
 }
 
 #[test]

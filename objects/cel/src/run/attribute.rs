@@ -33,10 +33,14 @@ impl<'a> Run<'a, '_> {
     fn root_and_steps(&mut self, attribute: &'a Attribute) -> EvalResult<'a> {
         let root = match (&attribute.root, self.lookup) {
             (Root::Global(name), Some(lookup)) if name == VARIABLES => {
-                match attribute.steps.first().map(|step| &step.key) {
-                    Some(StepKey::Constant(field)) => lookup(field.as_str(), self.depth)?,
-                    _ => lookup(None, self.depth)?,
+                let name = match attribute.steps.first().map(|step| &step.key) {
+                    Some(StepKey::Constant(field)) => field.as_str(),
+                    _ => None,
+                };
+                if name.is_none() {
+                    self.charge_entries(lookup.count)?;
                 }
+                (lookup.get)(name, self.suspended_depth())?
             }
             (root, _) => self.root(root)?,
         };

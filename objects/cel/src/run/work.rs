@@ -19,6 +19,8 @@ const ENTRY_BYTES: u64 = 128;
 const NODE_WORK: u64 = 4;
 /// The largest built value that may be compared. A comparison with a set copies it.
 const COMPARED_BYTES_MAX: u64 = 32 << 20;
+/// The most work that a run may hold on to while another run evaluates a variable.
+const SUSPENDED_WORK_MAX: u64 = 4 << 20;
 const WORK_PER_COST: u64 = 128;
 const READ_DISCOUNT: u64 = 8;
 /// The longest number that a clause such as `%.1000f` produces.
@@ -44,6 +46,17 @@ impl<'a> Run<'a, '_> {
     fn add_work(&mut self, work: u64) -> Result<(), Failure> {
         self.work = self.work.saturating_add(work);
         if self.cost_of_work() > self.cost_max { Err(Failure::TooExpensive) } else { Ok(()) }
+    }
+
+    /// Returns the number of nested steps, or `None` if the run may hold too much memory to wait
+    /// for another run.
+    pub(super) fn suspended_depth(&self) -> Option<usize> {
+        (self.work <= SUSPENDED_WORK_MAX).then_some(self.depth)
+    }
+
+    /// Accounts for a new map with this many entries.
+    pub(super) fn charge_entries(&mut self, count: usize) -> Result<(), Failure> {
+        self.add_work(count as u64 * ENTRY_BYTES)
     }
 
     /// Returns a new value, unless it is so deep that a recursion could overflow the stack.
@@ -119,9 +132,7 @@ impl<'a> Run<'a, '_> {
                 let times = values.iter().map(Value::cost_size).min().unwrap_or(1);
                 return values.iter().try_for_each(|value| self.read(value, times));
             }
-            ("cel.@mapInsert", [Value::Map(entries)]) => {
-                return self.add_work(entries.len() as u64 * ENTRY_BYTES);
-            }
+            ("cel.@mapInsert", [Value::Map(entries)]) => return self.charge_entries(entries.len()),
             ("replace", [Value::String(text), Value::String(old), new, count @ ..]) => {
                 let count = if let [Value::Int(count)] = count { *count } else { -1 };
                 let found = text.matches(&**old).take(count.try_into().unwrap_or(usize::MAX));
@@ -161,10 +172,11 @@ impl<'a> Run<'a, '_> {
 
     /// Accounts for a copy of the parts that identify an element of a set or a map list.
     fn charge_identity(&mut self, kind: &ListKind, element: &Value<'_>) -> Result<(), Failure> {
-        let Some(fields) = key_fields(kind, element) else {
+        let (ListKind::Map(keys), Some(fields)) = (kind, key_fields(kind, element)) else {
             return self.walk(element, Walk::Copy, 0);
         };
-        self.add_work(VALUE_BYTES)?;
+        // Looking a field up escapes its name.
+        self.add_work(VALUE_BYTES + keys.iter().map(|key| key.len() as u64).sum::<u64>())?;
         let mut fields = fields.into_iter().map(|field| field.unwrap_or(Value::Null));
         fields.try_for_each(|field| self.walk(&field, Walk::Copy, 0))
     }

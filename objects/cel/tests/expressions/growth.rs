@@ -152,6 +152,20 @@ fn merging_lists_pays_only_for_the_parts_that_identify_their_elements() {
 }
 
 #[test]
+fn merging_lists_pays_for_the_names_of_their_keys() {
+    let key = "k".repeat(50_000);
+    let item = json!({"type": "object", "properties": {&key: {"type": "integer"}}});
+    let list = json!({"type": "array", "items": item,
+        "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": [key]});
+    let rules = json!([{"rule": "lists.range(100).all(i, size(self.list + self.list) > 0)"}]);
+    let schema = json!({"type": "object", "properties": {"list": list},
+        "x-kubernetes-validations": rules});
+    let object = json!({"list": Vec::from_iter((0..20).map(|at| json!({&key: at})))});
+    let faults = SchemaRules::compile(&schema).expect("it has rules").evaluate(&object, None);
+    assert!(faults.iter().any(|it| it.detail.contains("actual cost limit exceeded")));
+}
+
+#[test]
 fn a_test_of_a_prefix_or_suffix_pays_only_for_that_part() {
     let text = "lists.range(5000).all(i, self.long.startsWith('a') && self.long.endsWith('a'))";
     assert_eq!(evaluate(text), Ok(Some(true)));
