@@ -57,8 +57,13 @@ pub(crate) fn evaluate<'a>(
 ) -> (EvalResult<'a>, u64) {
     let mut run =
         Run { bindings, lookup, locals: Vec::new(), cost: 0, work: 0, depth: 0, cost_max };
-    // The result can become a variable, and accesses to variables nest values without a literal.
-    let outcome = run.node(plan).and_then(|value| run.built(value));
+    let outcome = run.node(plan).and_then(|value| match plan {
+        PlanNode::List(_) | PlanNode::Map(_) | PlanNode::Object(..) | PlanNode::Fold(_) => {
+            Ok(value)
+        }
+        // The result can become a variable, and accesses to variables nest values unchecked.
+        _ => run.built(value),
+    });
     (outcome, run.cost.max(run.cost_of_work()))
 }
 
@@ -211,6 +216,7 @@ impl<'a> Run<'a, '_> {
     }
 
     fn list(&mut self, elements: &'a [(PlanNode, bool)]) -> EvalResult<'a> {
+        self.charge_elements(elements.len())?;
         let mut values = Vec::with_capacity(elements.len());
         let mut failure = None;
         for (element, optional) in elements {
@@ -228,6 +234,7 @@ impl<'a> Run<'a, '_> {
     }
 
     fn map(&mut self, entries: &'a [(PlanNode, PlanNode, bool)]) -> EvalResult<'a> {
+        self.charge_entries(entries.len())?;
         let mut built = Entries::default();
         let outcome = self.entries(&mut built, entries);
         if outcome != Err(Failure::TooExpensive) {
@@ -254,6 +261,7 @@ impl<'a> Run<'a, '_> {
         name: &Arc<str>,
         fields: &'a [(String, PlanNode, bool)],
     ) -> EvalResult<'a> {
+        self.charge_entries(fields.len())?;
         let mut built = Entries { object_name: Some(name.clone()), ..Entries::default() };
         for (field, node, optional) in fields {
             let value = self.node(node)?;

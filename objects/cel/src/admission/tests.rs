@@ -75,6 +75,15 @@ fn variables_that_contain_each_other_exceed_the_budget() {
 }
 
 #[test]
+fn the_depth_of_a_loops_result_is_not_checked_again() {
+    let pairs = "$.map(n, $)";
+    assert_eq!(
+        chain("lists.range(3500)", pairs, 1, "size(variables.v1)", 1_000_000),
+        Ok(json!(3500))
+    );
+}
+
+#[test]
 fn each_use_of_all_variables_is_charged() {
     let text = "lists.range(2000).all(i, dyn(variables) != null)";
     assert_eq!(chain("1", "1", 1_000, text, 1_000_000), Err(BudgetExceeded.to_string()));

@@ -54,6 +54,11 @@ impl<'a> Run<'a, '_> {
         (self.work <= SUSPENDED_WORK_MAX).then_some(self.depth)
     }
 
+    /// Accounts for a new list with this many elements.
+    pub(super) fn charge_elements(&mut self, count: usize) -> Result<(), Failure> {
+        self.add_work(count as u64 * VALUE_BYTES)
+    }
+
     /// Accounts for a new map with this many entries.
     pub(super) fn charge_entries(&mut self, count: usize) -> Result<(), Failure> {
         self.add_work(count as u64 * ENTRY_BYTES)
@@ -197,7 +202,7 @@ impl<'a> Run<'a, '_> {
             Value::List(List::Made(list) | List::Merged(list, _))
                 if Arc::strong_count(list) == 1 =>
             {
-                self.add_work(list.len() as u64 * VALUE_BYTES)?;
+                self.charge_elements(list.len())?;
                 list.iter().try_for_each(|element| self.charge_text(element))
             }
             Value::Map(Map::Made(map)) if Arc::strong_count(map) == 1 => {

@@ -86,6 +86,15 @@ fn work_on_values_that_share_their_parts_exceeds_the_cost_limit() {
 }
 
 #[test]
+fn literals_pay_for_their_elements() {
+    let entries = String::from_iter((1..200).map(|at| format!(", {at}: 0")));
+    assert_too_expensive(&[
+        chain("lists.range(15000).map(i, [i", ", 0", 400, "]).size() > 0"),
+        format!("lists.range(15000).map(i, {{0: i{entries}}}).size() > 0"),
+    ]);
+}
+
+#[test]
 fn very_deep_values_exceed_the_cost_limit() {
     let step = format!(".map(x, dyn({}x{}))", "[".repeat(80), "]".repeat(80));
     assert_too_expensive(&[chain("[dyn(1)]", &step, 400, "")]);
