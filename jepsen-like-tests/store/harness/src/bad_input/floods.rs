@@ -74,8 +74,11 @@ fn floods(url: &str, scale: u32) -> Vec<Flood> {
             })
         }),
         flood("streams that the server resets", 100_000, Vec::new(), {
-            // These headers have a method and a scheme, but no path.
+            // These requests have no path, so the server responds before they have ended.
             Box::new(|number| frame(kind::HEADERS, flag::END_HEADERS, 2 * number + 1, b"\x83\x86"))
+        }),
+        flood("streams with the headers of a response", 100_000, Vec::new(), {
+            Box::new(|number| frame(kind::HEADERS, flag::END_HEADERS, 2 * number + 1, b"\x88"))
         }),
         flood("endless headers", 4_000, unfinished, {
             Box::new(move |_| frame(kind::CONTINUATION, 0, 1, &block))

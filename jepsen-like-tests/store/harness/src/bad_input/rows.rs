@@ -208,6 +208,7 @@ const GRPC: &[BadInputRow] = &[
         &[
             "streams that are reset at once",
             "streams that the server resets",
+            "streams with the headers of a response",
             "endless headers",
             "empty DATA frames",
             "pings",

@@ -3,47 +3,86 @@
 //! h2 reads for as long as there is input, before it hands over any request. This wrapper
 //! interrupts it, so that the requests' own tasks run in between.
 //!
-//! Invariants: reading stops after [`TURN_BYTES`] until the connection's task is polled again, and
-//! after [`BLOCKED_BYTES`] until the client reads some output.
-//! Must not know: frames.
+//! Invariants: reading stops after [`TURN_BYTES`] until the connection's task is polled again.
+//! While output is blocked, it stops whenever the client is [`BACKLOG_BYTES_MAX`] ahead of what it
+//! has read.
+//! Must not know: the meaning of a frame.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// The maximum amount read each time the connection's task is polled, which is a few thousand of
-/// the smallest requests. *Units*: bytes.
+use crate::api::listeners::frames::{Frames, PREFACE_BYTES};
+
+/// The output that each incoming frame is assumed to cause. It exceeds the size of a rejection,
+/// so a client that reads slowly cannot add rejections faster than it takes them. *Units*: bytes.
+const FRAME_BYTES: usize = 64;
+/// The maximum amount read each time the connection's task is polled. Each frame adds
+/// [`FRAME_BYTES`] to it. *Units*: bytes.
 const TURN_BYTES: usize = 128 << 10;
-/// The maximum amount read while output is blocked, because every incoming frame may queue a
-/// response. *Units*: bytes.
-const BLOCKED_BYTES: usize = 1 << 20;
+/// The backlog at which reading stops. *Units*: bytes.
+const BACKLOG_BYTES_MAX: usize = 4096 * FRAME_BYTES;
 
 /// The state that a [`PacedConnection`] shares with the task that polls it.
 #[derive(Debug)]
-pub(super) struct ReadPace {
-    turn_bytes: AtomicUsize,
-    last_read: Mutex<Instant>,
+pub(super) struct ReadPace(Mutex<PaceState>);
+
+#[derive(Debug)]
+struct PaceState {
+    turn_bytes: usize,
+    last_read: Instant,
+    /// Whether the latest write or flush had to wait.
+    is_blocked: bool,
+    /// [`FRAME_BYTES`] for each frame since output became blocked, minus the bytes sent since then.
+    /// It is `None` once h2 has sent all that it had queued.
+    backlog_bytes: Option<usize>,
+}
+
+impl PaceState {
+    fn is_suspended(&self) -> bool {
+        self.backlog_bytes.is_some_and(|bytes| bytes >= BACKLOG_BYTES_MAX)
+    }
 }
 
 impl ReadPace {
     pub(super) fn new() -> Self {
-        ReadPace { turn_bytes: AtomicUsize::new(0), last_read: Mutex::new(Instant::now()) }
+        let last_read = Instant::now();
+        let state = PaceState { turn_bytes: 0, last_read, is_blocked: false, backlog_bytes: None };
+        ReadPace(Mutex::new(state))
     }
 
     /// Allows reading again. The task calls this each time it is polled.
     pub(super) fn begin_turn(&self) {
-        self.turn_bytes.store(0, Ordering::Relaxed);
+        let mut state = self.0.lock();
+        state.turn_bytes = 0;
+        // h2 ends each turn by writing until its queue is empty or a write has to wait.
+        if !state.is_blocked {
+            state.backlog_bytes = None;
+        }
     }
 
     /// Returns when the client last sent anything.
     pub(super) fn last_read(&self) -> Instant {
-        *self.last_read.lock()
+        self.0.lock().last_read
+    }
+
+    /// Records the number of bytes that a write or a flush has sent.
+    fn record_output(&self, context: &Context<'_>, sent: Poll<usize>) {
+        let mut state = self.0.lock();
+        state.is_blocked = sent.is_pending();
+        if let Poll::Ready(bytes) = sent {
+            if state.is_suspended() {
+                context.waker().wake_by_ref();
+            }
+            state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog.saturating_sub(bytes));
+        } else {
+            state.backlog_bytes.get_or_insert(0);
+        }
     }
 }
 
@@ -52,29 +91,13 @@ impl ReadPace {
 pub(super) struct PacedConnection<I> {
     connection: I,
     pace: Arc<ReadPace>,
-    /// The number of bytes read since output became blocked, or `None` while it is not blocked.
-    blocked_bytes: Option<usize>,
+    frames: Frames,
 }
 
 impl<I> PacedConnection<I> {
+    /// Wraps a client connection, starting at its preface.
     pub(super) fn new(connection: I, pace: Arc<ReadPace>) -> Self {
-        PacedConnection { connection, pace, blocked_bytes: None }
-    }
-
-    fn is_suspended(&self) -> bool {
-        self.blocked_bytes.is_some_and(|bytes| bytes >= BLOCKED_BYTES)
-    }
-
-    fn record_output<T>(&mut self, context: &Context<'_>, result: Poll<T>) -> Poll<T> {
-        if result.is_pending() {
-            self.blocked_bytes.get_or_insert(0);
-            return result;
-        }
-        if self.is_suspended() {
-            context.waker().wake_by_ref();
-        }
-        self.blocked_bytes = None;
-        result
+        PacedConnection { connection, pace, frames: Frames::after(PREFACE_BYTES) }
     }
 }
 
@@ -84,23 +107,26 @@ impl<I: AsyncRead + Unpin> AsyncRead for PacedConnection<I> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.is_suspended() {
-            // The pending write wakes the task.
+        let this = &mut *self;
+        let mut state = this.pace.0.lock();
+        if state.is_suspended() {
+            // The next write that succeeds wakes the task.
             return Poll::Pending;
         }
-        if self.pace.turn_bytes.load(Ordering::Relaxed) >= TURN_BYTES {
+        if state.turn_bytes >= TURN_BYTES {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        ready!(Pin::new(&mut self.connection).poll_read(context, buffer))?;
-        let bytes = buffer.filled().len() - before;
-        if self.pace.turn_bytes.fetch_add(bytes, Ordering::Relaxed) == 0 {
-            *self.pace.last_read.lock() = Instant::now();
+        ready!(Pin::new(&mut this.connection).poll_read(context, buffer))?;
+        if state.turn_bytes == 0 {
+            state.last_read = Instant::now();
         }
-        if let Some(blocked_bytes) = &mut self.blocked_bytes {
-            *blocked_bytes += bytes;
-        }
+        let mut input = &buffer.filled()[before..];
+        state.turn_bytes += input.len();
+        let frame_bytes = std::iter::from_fn(|| this.frames.next(&mut input)).count() * FRAME_BYTES;
+        state.turn_bytes += frame_bytes;
+        state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog + frame_bytes);
         Poll::Ready(Ok(()))
     }
 }
@@ -119,8 +145,9 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for PacedConnection<I> {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.connection).poll_write_vectored(context, parts);
-        self.record_output(context, written)
+        let written = Pin::new(&mut self.connection).poll_write_vectored(context, parts)?;
+        self.pace.record_output(context, written);
+        written.map(Ok)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -128,8 +155,9 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for PacedConnection<I> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.connection).poll_flush(context);
-        self.record_output(context, flushed)
+        let flushed = Pin::new(&mut self.connection).poll_flush(context)?;
+        self.pace.record_output(context, flushed.map(|()| 0));
+        flushed.map(Ok)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -138,38 +166,5 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for PacedConnection<I> {
 }
 
 #[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex, join, repeat};
-
-    use super::*;
-
-    /// Reads until the connection would wait; returns the number of bytes.
-    fn read_all(connection: &mut (impl AsyncRead + Unpin)) -> usize {
-        let mut buffer = vec![0; 32 << 10];
-        let read = || connection.read(&mut buffer).now_or_never();
-        std::iter::from_fn(read).map(|bytes| bytes.expect("read")).sum()
-    }
-
-    #[test]
-    fn reads_are_limited_per_poll_and_while_output_is_blocked() {
-        let (output, mut client) = duplex(1);
-        let pace = Arc::new(ReadPace::new());
-        let mut connection = PacedConnection::new(join(repeat(0), output), Arc::clone(&pace));
-        let read_in_turns = |connection: &mut PacedConnection<_>| {
-            let turn = |_| {
-                pace.begin_turn();
-                read_all(connection)
-            };
-            (0..20).map(turn).sum::<usize>()
-        };
-        assert_eq!(read_in_turns(&mut connection), 20 * TURN_BYTES);
-
-        assert!(connection.write_all(b"ab").now_or_never().is_none());
-        assert_eq!(read_in_turns(&mut connection), BLOCKED_BYTES);
-
-        assert_eq!(read_all(&mut client), 1);
-        assert!(connection.write_all(b"b").now_or_never().is_some());
-        assert_eq!(read_in_turns(&mut connection), 20 * TURN_BYTES);
-    }
-}
+#[path = "pacing_tests.rs"]
+mod tests;

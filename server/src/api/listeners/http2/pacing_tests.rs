@@ -1,0 +1,154 @@
+//! Tests the pacing beneath a real h2 server, with a client that has all of its input ready.
+
+use std::io::Cursor;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Wake, Waker};
+
+use bytes::{BufMut as _, Bytes};
+use futures::FutureExt as _;
+use tokio::io::{AsyncReadExt as _, DuplexStream, duplex, join};
+
+use super::*;
+use crate::api::listeners::frames::{HEADER_BYTES, HEADERS};
+
+const SETTINGS: u8 = 4;
+const UNKNOWN: u8 = 200;
+const REQUESTS: u32 = 60_000;
+/// A request that has only `:status`, which h2 rejects.
+const REQUEST: &[u8] = b"\x88";
+const REQUEST_BYTES: usize = HEADER_BYTES + REQUEST.len();
+const REJECTION_BYTES: usize = HEADER_BYTES + 4;
+/// The number of rejections that may wait: the backlog, one turn, and the buffers around h2.
+const WAITING_MAX: usize = 10_000;
+
+fn put_frame(input: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+    input.put_uint(payload.len() as u64, 3);
+    input.put_slice(&[kind, flags]);
+    input.put_u32(stream);
+    input.put_slice(payload);
+}
+
+/// Returns a client's input of invalid requests, with `more` after each of them.
+fn rejected_requests(count: u32, more: impl Fn(u32, &mut Vec<u8>)) -> Vec<u8> {
+    let mut input = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+    put_frame(&mut input, SETTINGS, 0, 0, b"");
+    for number in 0..count {
+        put_frame(&mut input, HEADERS, 4, 2 * number + 1, REQUEST);
+        more(number, &mut input);
+    }
+    input
+}
+
+/// An input that stays open after its last byte, and publishes how much of it was read.
+struct SharedInput(Arc<Mutex<Cursor<Vec<u8>>>>);
+
+impl AsyncRead for SharedInput {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut input = self.0.lock();
+        if input.position() == input.get_ref().len() as u64 {
+            return Poll::Pending;
+        }
+        Pin::new(&mut *input).poll_read(context, buffer)
+    }
+}
+
+struct WokenFlag(AtomicBool);
+
+impl Wake for WokenFlag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A server's task, which is polled only after it was woken, and the client's end of its output.
+struct PacedServer {
+    serving: Pin<Box<dyn Future<Output = ()>>>,
+    pace: Arc<ReadPace>,
+    woken: Arc<WokenFlag>,
+    input: Arc<Mutex<Cursor<Vec<u8>>>>,
+    output: DuplexStream,
+    received_bytes: usize,
+}
+
+impl PacedServer {
+    fn new(input: Vec<u8>) -> Self {
+        let (input, pace) = (Arc::new(Mutex::new(Cursor::new(input))), Arc::new(ReadPace::new()));
+        let (writer, output) = duplex(20_000);
+        let socket = join(SharedInput(Arc::clone(&input)), writer);
+        let socket = PacedConnection::new(socket, Arc::clone(&pace));
+        let serving = Box::pin(async {
+            let mut builder = h2::server::Builder::new();
+            let handshake =
+                builder.max_local_error_reset_streams(None).handshake::<_, Bytes>(socket);
+            let accepted = handshake.await.expect("a handshake").accept().await;
+            panic!("the server returned {accepted:?}");
+        });
+        let woken = Arc::new(WokenFlag(true.into()));
+        PacedServer { serving, pace, woken, input, output, received_bytes: 0 }
+    }
+
+    fn run_until_idle(&mut self) {
+        let waker = Waker::from(Arc::clone(&self.woken));
+        while self.woken.0.swap(false, Ordering::Relaxed) {
+            self.pace.begin_turn();
+            assert!(self.serving.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+        }
+    }
+
+    fn read_bytes(&self) -> usize {
+        usize::try_from(self.input.lock().position()).expect("it is small")
+    }
+
+    /// Reads some output as the client; returns false if there is none.
+    fn receive(&mut self, bytes: usize) -> bool {
+        let received = self.output.read(&mut vec![0; bytes]).now_or_never();
+        received.map(|bytes| self.received_bytes += bytes.expect("it is open")).is_some()
+    }
+}
+
+#[test]
+fn a_client_that_reads_slowly_gets_every_rejection_and_few_of_them_wait() {
+    // h2 writes before it reads if it must acknowledge settings.
+    for settings_every in [u32::MAX, 3_000] {
+        let mut server = PacedServer::new(rejected_requests(REQUESTS, |number, input| {
+            if number % settings_every == 0 {
+                put_frame(input, SETTINGS, 0, 0, b"");
+            }
+        }));
+        server.run_until_idle();
+        while server.receive(1_000) {
+            let sent = server.received_bytes / REJECTION_BYTES;
+            let waiting = (server.read_bytes() / REQUEST_BYTES).saturating_sub(sent);
+            assert!(waiting <= WAITING_MAX, "{waiting} rejections wait");
+            server.run_until_idle();
+        }
+        assert!(server.received_bytes / REJECTION_BYTES >= REQUESTS as usize);
+    }
+}
+
+#[test]
+fn large_frames_are_read_while_output_is_blocked() {
+    let mut input = rejected_requests(3_000, |_, _| {});
+    (0..200).for_each(|_| put_frame(&mut input, UNKNOWN, 0, 0, &[0; 16_000]));
+    let input_bytes = input.len();
+    let mut server = PacedServer::new(input);
+    server.run_until_idle();
+    assert!(server.pace.0.lock().is_blocked);
+    assert_eq!(server.read_bytes(), input_bytes);
+}
+
+#[test]
+fn reading_resumes_before_all_output_is_sent() {
+    let mut server = PacedServer::new(rejected_requests(REQUESTS, |_, _| {}));
+    server.run_until_idle();
+    let read_bytes = server.read_bytes();
+    while server.read_bytes() == read_bytes {
+        assert!(server.receive(1_000));
+        server.run_until_idle();
+    }
+    assert!(server.received_bytes / REJECTION_BYTES < read_bytes / REQUEST_BYTES * 3 / 4);
+}
