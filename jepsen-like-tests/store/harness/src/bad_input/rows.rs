@@ -201,10 +201,11 @@ const GRPC: &[BadInputRow] = &[
     row(
         22,
         "floods of stream resets or of CONTINUATION, empty DATA, PING or SETTINGS frames; 1 MB of \
-         headers; flow-control windows of zero; half-closed streams",
+         headers; 100 responses of 1 MiB with flow-control windows of zero",
         "the server closes the connection or keeps serving it, and serves another client's read \
          within 3 s",
-        "memory: 64 MiB for each flood; HashKV",
+        "memory: 64 MiB for each flood, and 256 MiB for the responses; HashKV. As in etcd, only \
+         `--max-concurrent-streams` limits the memory of open calls",
         &[
             "streams that are reset at once",
             "streams that the server resets",

@@ -6,7 +6,7 @@
 //! Invariants: reading stops after [`TURN_BYTES`] until the connection's task is polled again.
 //! While output is blocked, it stops whenever the client is [`BACKLOG_BYTES_MAX`] ahead of what it
 //! has read.
-//! Must not know: the meaning of a frame.
+//! Must not know: the payload of a frame.
 
 use std::io;
 use std::pin::Pin;
@@ -17,16 +17,19 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use crate::api::listeners::frames::{Frames, PREFACE_BYTES};
+use crate::api::listeners::frames::{Frames, HEADERS, PREFACE_BYTES};
 
-/// The output that each incoming frame is assumed to cause. It exceeds the size of a rejection,
-/// so a client that reads slowly cannot add rejections faster than it takes them. *Units*: bytes.
-const FRAME_BYTES: usize = 64;
-/// The maximum amount read each time the connection's task is polled. Each frame adds
-/// [`FRAME_BYTES`] to it. *Units*: bytes.
+/// The weight of a frame that can start a call. *Units*: bytes.
+const HEADERS_WEIGHT: usize = 128;
+/// The weight of any other frame. It exceeds the size of RST_STREAM, so a client that reads slowly
+/// cannot cause rejections faster than it takes them. *Units*: bytes.
+const FRAME_WEIGHT: usize = 16;
+/// The maximum amount read each time the connection's task is polled, including the weights of its
+/// frames. *Units*: bytes.
 const TURN_BYTES: usize = 128 << 10;
-/// The backlog at which reading stops. *Units*: bytes.
-const BACKLOG_BYTES_MAX: usize = 4096 * FRAME_BYTES;
+/// The backlog at which reading stops. Linux wakes a blocked writer only after it has sent a third
+/// of its buffer, so this must hold many seconds of lease renewals on a slow link. *Units*: bytes.
+const BACKLOG_BYTES_MAX: usize = 512 << 10;
 
 /// The state that a [`PacedConnection`] shares with the task that polls it.
 #[derive(Debug)]
@@ -38,7 +41,7 @@ struct PaceState {
     last_read: Instant,
     /// Whether the latest write or flush had to wait.
     is_blocked: bool,
-    /// [`FRAME_BYTES`] for each frame since output became blocked, minus the bytes sent since then.
+    /// The weight of the frames read since output became blocked, minus the bytes sent since then.
     /// It is `None` once h2 has sent all that it had queued.
     backlog_bytes: Option<usize>,
 }
@@ -124,9 +127,11 @@ impl<I: AsyncRead + Unpin> AsyncRead for PacedConnection<I> {
         }
         let mut input = &buffer.filled()[before..];
         state.turn_bytes += input.len();
-        let frame_bytes = std::iter::from_fn(|| this.frames.next(&mut input)).count() * FRAME_BYTES;
-        state.turn_bytes += frame_bytes;
-        state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog + frame_bytes);
+        while let Some(frame) = this.frames.next(&mut input) {
+            let weight = if frame.kind == HEADERS { HEADERS_WEIGHT } else { FRAME_WEIGHT };
+            state.turn_bytes += weight;
+            state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog + weight);
+        }
         Poll::Ready(Ok(()))
     }
 }

@@ -9,7 +9,7 @@ use futures::FutureExt as _;
 use tokio::io::{AsyncReadExt as _, DuplexStream, duplex, join};
 
 use super::*;
-use crate::api::listeners::frames::{HEADER_BYTES, HEADERS};
+use crate::api::listeners::frames::HEADER_BYTES;
 
 const SETTINGS: u8 = 4;
 const UNKNOWN: u8 = 200;
@@ -130,25 +130,32 @@ fn a_client_that_reads_slowly_gets_every_rejection_and_few_of_them_wait() {
     }
 }
 
-#[test]
-fn large_frames_are_read_while_output_is_blocked() {
+/// Returns an idle server whose output is blocked, and whose input continues with `count` frames.
+fn blocked_server(count: usize, payload_bytes: usize) -> PacedServer {
     let mut input = rejected_requests(3_000, |_, _| {});
-    (0..200).for_each(|_| put_frame(&mut input, UNKNOWN, 0, 0, &[0; 16_000]));
-    let input_bytes = input.len();
+    (0..count).for_each(|_| put_frame(&mut input, UNKNOWN, 0, 0, &vec![0; payload_bytes]));
     let mut server = PacedServer::new(input);
     server.run_until_idle();
     assert!(server.pace.0.lock().is_blocked);
-    assert_eq!(server.read_bytes(), input_bytes);
+    server
+}
+
+#[test]
+fn large_values_and_many_renewals_are_read_while_output_is_blocked() {
+    for (count, payload_bytes) in [(200, 16_000), (20_000, 15)] {
+        let server = blocked_server(count, payload_bytes);
+        let input_bytes = server.input.lock().get_ref().len();
+        assert_eq!(server.read_bytes(), input_bytes, "{count} frames");
+    }
 }
 
 #[test]
 fn reading_resumes_before_all_output_is_sent() {
-    let mut server = PacedServer::new(rejected_requests(REQUESTS, |_, _| {}));
-    server.run_until_idle();
+    let mut server = blocked_server(100_000, 15);
     let read_bytes = server.read_bytes();
     while server.read_bytes() == read_bytes {
         assert!(server.receive(1_000));
         server.run_until_idle();
     }
-    assert!(server.received_bytes / REJECTION_BYTES < read_bytes / REQUEST_BYTES * 3 / 4);
+    assert!(server.pace.0.lock().is_blocked);
 }
