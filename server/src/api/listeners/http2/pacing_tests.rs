@@ -130,6 +130,19 @@ fn a_client_that_reads_slowly_gets_every_rejection_and_few_of_them_wait() {
     }
 }
 
+#[test]
+fn a_turn_ends_after_few_large_frames() {
+    let mut input = rejected_requests(0, |_, _| {});
+    (0..100).for_each(|_| put_frame(&mut input, UNKNOWN, 0, 0, &[0; 16_000]));
+    let input_bytes = input.len();
+    let mut server = PacedServer::new(input);
+    assert!(server.serving.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    let read_bytes = server.read_bytes();
+    assert!(read_bytes < 2 * TURN_BYTES, "one turn read {read_bytes} bytes");
+    server.run_until_idle();
+    assert_eq!(server.read_bytes(), input_bytes);
+}
+
 /// Returns an idle server whose output is blocked, and whose input continues with `count` frames.
 fn blocked_server(count: usize, payload_bytes: usize) -> PacedServer {
     let mut input = rejected_requests(3_000, |_, _| {});
