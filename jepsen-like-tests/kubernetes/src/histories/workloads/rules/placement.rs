@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::super::objects::{
     PREFIX, State, find_created, find_deleted, find_turned, is_active, is_disrupted, is_placed,
-    name, node_of, number, text,
+    name, node_of, number, owner_uid, text,
 };
 use super::Audit;
 use crate::histories::perturb::log::{Knowledge, Role};
@@ -97,7 +97,10 @@ pub(super) fn check_devices(audit: &Audit<'_>) {
             let is_certain = [earlier, change].iter().all(|it| {
                 audit.classify(Verb::Update, "resourceclaims/status", it) == Knowledge::Certain
             });
-            let pod = State::after(audit.store, earlier).find_owner(other);
+            // The pod can be deleted before its allocation is written.
+            let owner = text(&other["metadata"]["ownerReferences"][0]["name"]);
+            let versions = State::after(audit.store, earlier).list_versions("pods", owner);
+            let pod = versions.into_iter().rfind(|it| uid(it) == owner_uid(other));
             let is_promised = is_certain
                 && pod.is_none_or(|it| elements(&it["spec"]["resourceClaims"]).len() < 2)
                 && !audit.log.has_handover(Role::Scheduler, &(earlier.revision..=change.revision));

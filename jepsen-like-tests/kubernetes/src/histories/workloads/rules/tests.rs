@@ -147,7 +147,10 @@ fn a_device_has_one_claim_which_is_reserved_for_its_pod() {
     for (claims, expected) in [(json!([{}]), "devices"), (json!([{}, {}]), "(devices)")] {
         let pod = ("pods/n/p", json!({"spec": {"resourceClaims": claims}}));
         let start = vec![pod, ("resourceclaims/n/c", with(claim("0"), owned_by("Pod", "p")))];
-        expect(&WriteLog::default(), &start, &[(table[1].0.clone(), expected)]);
+        let deleted = vec![start[0].clone(), ("pods/n/p", Value::Null), start[1].clone()];
+        for start in [start, deleted] {
+            expect(&WriteLog::default(), &start, &[(table[1].0.clone(), expected)]);
+        }
     }
 }
 
