@@ -253,7 +253,9 @@ get_last_packages() {
   local home=$cache/last-packages
   empty_folder "$home/source"
   git -C "${ENGRAM_CLONE:-$root}" archive 7381c8aa | tar -x -C "$home/source"
-  ENGRAM_CACHE=$home/source/cache ENGRAM_BIN=$cache/last-release/engram ENGRAM_DIST=$home "$home/source/build/package.sh" deb node
+  # dpkg-shlibdeps rejects the libraries of a compiler that was installed by hand, so the distribution's come first.
+  LD_LIBRARY_PATH=/lib/$(uname -m)-linux-gnu ENGRAM_CACHE=$home/source/cache ENGRAM_BIN=$cache/last-release/engram ENGRAM_DIST=$home \
+    "$home/source/build/package.sh" deb node
   rm -rf "$home/source"
   provides "$home"/*.deb
 }
