@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::try_join;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::faults::Faults;
@@ -60,7 +60,7 @@ pub(super) async fn play(round: &Round, length: Duration) -> Result<(Vec<Finding
 pub(super) fn save(round: &Round, history: &ApiHistory, findings: &[Finding]) -> Result<()> {
     let mut store = String::new();
     for change in round.store.borrow().changes() {
-        let object = change.after.as_ref().map_or("deleted".to_owned(), ToString::to_string);
+        let object = change.after.as_deref().map_or("deleted".to_owned(), describe_object);
         writeln!(store, "{} {:.2?} {} {object:.4000}", change.revision, change.seen, change.key)?;
     }
     for (name, text) in [
@@ -73,6 +73,15 @@ pub(super) fn save(round: &Round, history: &ApiHistory, findings: &[Finding]) ->
         std::fs::write(round.folder.join(name), text)?;
     }
     Ok(())
+}
+
+/// Leaves out the managed fields, which would push the status beyond the end of the line.
+fn describe_object(object: &Value) -> String {
+    let mut object = object.clone();
+    if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+        metadata.remove("managedFields");
+    }
+    object.to_string()
 }
 
 async fn run_phases(
@@ -133,7 +142,7 @@ async fn wait_for_controllers(round: &Round, gateway: &Gateway) -> Result<()> {
     let deadline = round.now() + SETTLING_TIMEOUT;
     loop {
         let mut left = rules::check_settled(&round.store.borrow());
-        left.extend(workloads::check_settled(&round.store.borrow()));
+        left.extend(workloads::check_settled(round));
         let is_settled = !left.iter().any(|finding| finding.fails(round.api));
         if is_settled || round.now() > deadline {
             round.note(&format!("the wait for the controllers ends with {} findings", left.len()));

@@ -67,6 +67,8 @@ pub(crate) struct WriteLog {
     pub(crate) terms: Vec<(Writer, u64)>,
     /// The processes that have listed an older state.
     pub(crate) older_views: BTreeSet<Writer>,
+    /// Each kind of write, with a namespace, for which the last request got no success.
+    pub(crate) last_failures: BTreeSet<(String, String)>,
 }
 
 impl WriteLog {

@@ -149,7 +149,16 @@ impl Relay {
                 Verb::Create | Verb::Update if target.resource == "events" => {
                     build_failure(403, "Forbidden")?
                 }
-                Verb::Create | Verb::Update | Verb::Delete => self.write(target, request).await?,
+                Verb::Create | Verb::Update | Verb::Delete => {
+                    let kind = (target.kind(), target.namespace.clone());
+                    let response = Arc::clone(&self).write(target, request).await;
+                    if response.as_ref().is_ok_and(|it| it.status().is_success()) {
+                        self.perturber.log().last_failures.remove(&kind);
+                    } else {
+                        self.perturber.log().last_failures.insert(kind);
+                    }
+                    response?
+                }
             },
         };
         Ok(response.map(|body| Full::new(body).map_err(anyhow::Error::from).boxed_unsync()))

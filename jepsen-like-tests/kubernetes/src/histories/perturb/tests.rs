@@ -56,6 +56,18 @@ async fn no_request_passes_after_the_crash_point() {
 }
 
 #[tokio::test]
+async fn a_failure_is_logged_until_a_write_of_its_kind_succeeds() {
+    let bench = Bench::start(&[]).await;
+    let kind = ("Create pods".to_owned(), "n".to_owned());
+    for (status, has_failed) in [(409, true), (201, false)] {
+        let reply = Reply::Raw(status, "application/json".to_owned(), "{}".to_owned());
+        bench.server.set_reply(PODS, reply);
+        assert_eq!(bench.post(PODS).await, Some(status));
+        assert_eq!(bench.perturber.log().last_failures.contains(&kind), has_failed);
+    }
+}
+
+#[tokio::test]
 async fn a_write_reaches_the_server_unless_it_is_rejected_and_lost_responses_are_logged() {
     let bench = Bench::start(&[plan::REJECTED_WRITES, plan::LATE_WRITES]).await;
     let paths = Vec::from_iter((0..150).map(|at| format!("/api/v1/kind{at}")));
@@ -71,5 +83,6 @@ async fn a_write_reaches_the_server_unless_it_is_rejected_and_lost_responses_are
     .await;
     let log = bench.perturber.log();
     assert_eq!(log.writes.len(), answered + lost);
+    assert_eq!(log.last_failures.len(), paths.len() - answered);
     assert_eq!(log.writes.iter().filter(|it| it.is_response_lost).count(), lost);
 }

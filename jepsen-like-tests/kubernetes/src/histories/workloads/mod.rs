@@ -23,7 +23,7 @@ use super::draw::Feature;
 use super::finding::Finding;
 use super::perturb::plan::draw_millis;
 use super::round::{Phase, Round, SERVERS};
-use super::store::{StoreHistory, elements};
+use super::store::elements;
 use crate::client::Client;
 use crate::pause::{self, POLL, TIMEOUT};
 use objects::{PREFIX, State};
@@ -160,8 +160,8 @@ async fn drive(round: &Round, workload: &Workload) -> Result<()> {
 }
 
 /// Returns the work that the controllers have yet to do at the last revision.
-pub(super) fn check_settled(store: &StoreHistory) -> Vec<Finding> {
-    rules::progress::check(store)
+pub(super) fn check_settled(round: &Round) -> Vec<Finding> {
+    rules::progress::check(&round.store.borrow(), &round.perturber.log())
 }
 
 /// Checks the rules that hold at every revision.

@@ -3,11 +3,12 @@
 use serde_json::Value;
 
 use super::super::objects::{
-    PREFIX, State, has_finished, has_job_ended, is_tracked, owner_uid, text,
+    PREFIX, State, has_finished, has_job_ended, is_outdated, is_tracked, number, owner_uid, text,
 };
 use super::super::owners::LONG_AGO;
 use crate::histories::finding::Finding;
-use crate::histories::store::{StoreHistory, is_terminating};
+use crate::histories::perturb::log::WriteLog;
+use crate::histories::store::{StoreHistory, is_terminating, uid};
 
 const RESOURCES: [&str; 9] = [
     "deployments",
@@ -22,7 +23,7 @@ const RESOURCES: [&str; 9] = [
 ];
 
 /// Returns the work that is left at the last revision.
-pub(in crate::histories) fn check(store: &StoreHistory) -> Vec<Finding> {
+pub(in crate::histories) fn check(store: &StoreHistory, log: &WriteLog) -> Vec<Finding> {
     let mut findings = Vec::new();
     for resource in RESOURCES {
         let prefix = format!("{resource}/{PREFIX}");
@@ -30,11 +31,27 @@ pub(in crate::histories) fn check(store: &StoreHistory) -> Vec<Finding> {
             let state = State { revision: store.last_revision(), ..State::after(store, change) };
             if let Some(work) = find_work(state, resource, object) {
                 let message = format!("{} {work}; last changed at {}", change.key, change.revision);
-                // kube-controller-manager lets a Job wait for the pods that an earlier Job of the
-                // same name has created, and ignores them when they arrive.
-                let may_stall = resource == "jobs"
-                    && !has_job_ended(object)
-                    && store.changes_of(&change.key).any(|it| it.after.is_none());
+                let may_stall = match resource {
+                    // kube-controller-manager lets a Job wait for the pods that an earlier Job of
+                    // the same name has created, and ignores them when they arrive.
+                    "jobs" => {
+                        !has_job_ended(object)
+                            && store.changes_of(&change.key).any(|it| it.after.is_none())
+                    }
+                    // It ignores the error of a write that scales an old ReplicaSet down, and so
+                    // tries again only at the progress deadline.
+                    "deployments" => {
+                        let scaling = ("Update replicasets".to_owned(), state.namespace.to_owned());
+                        let sets = state.list("replicasets").into_iter();
+                        let mut own = sets.filter(|it| owner_uid(it) == uid(object));
+                        log.last_failures.contains(&scaling)
+                            && own.any(|it| {
+                                is_outdated(&it["spec"]["template"], object)
+                                    && number(&it["spec"]["replicas"]) > 0
+                            })
+                    }
+                    _ => false,
+                };
                 let build = if may_stall { Finding::beyond_kubernetes } else { Finding::new };
                 findings.push(build("progress", message));
             }

@@ -113,7 +113,8 @@ fn a_binding_respects_cpu_and_host_ports() {
     rejected.writes[0].outcome = Outcome::Rejected;
     expect(&rejected, &start, &[(over(), "(node-capacity)")]);
     expect(&outlive(Verb::Create, "pods/binding", 5), &start, &[(over(), "")]);
-    let older = WriteLog { terms: vec![(FIRST, 1)], older_views: [FIRST].into(), writes: vec![] };
+    let older =
+        WriteLog { terms: vec![(FIRST, 1)], older_views: [FIRST].into(), ..WriteLog::default() };
     expect(&older, &start, &[(over(), "(node-capacity)")]);
 }
 
@@ -332,10 +333,11 @@ fn unfinished_work_is_reported_until_it_is_done() {
         (allocation(json!({"devices": 1})), allocation(Value::Null)),
         (("minions/a", json!({})), ("minions/a", json!({"spec": {"podCIDR": "0"}}))),
     ];
+    let log = WriteLog::default();
     for (begin, finish) in table {
-        let left = progress::check(&build_history(&[vec![begin.clone()]]));
+        let left = progress::check(&build_history(&[vec![begin.clone()]]), &log);
         assert_eq!(left.len(), 1, "{begin:?}");
-        assert_eq!(progress::check(&build_history(&[vec![begin, finish]])), []);
+        assert_eq!(progress::check(&build_history(&[vec![begin, finish]]), &log), []);
     }
 }
 
@@ -343,7 +345,29 @@ fn unfinished_work_is_reported_until_it_is_done() {
 fn kubernetes_need_not_finish_a_job_whose_name_was_used_before() {
     let (job, deletion) = (("jobs/n/j", json!({})), ("jobs/n/j", Value::Null));
     for (steps, binds) in [(vec![job.clone()], true), (vec![job.clone(), deletion, job], false)] {
-        let left = progress::check(&build_history(&[steps]));
+        let left = progress::check(&build_history(&[steps]), &WriteLog::default());
+        assert_eq!(Vec::from_iter(left.iter().map(|it| it.binds_kubernetes)), [binds]);
+    }
+}
+
+#[test]
+fn kubernetes_need_not_finish_a_rollout_after_it_failed_to_scale_an_old_set_down() {
+    let spec = |replicas: u8, release: &str| {
+        let template = json!({"metadata": {"annotations": {"release": release}}});
+        json!({"spec": {"replicas": replicas, "template": template}})
+    };
+    let table = [
+        ("work-n", spec(1, "old"), false),
+        ("work-other", spec(1, "old"), true),
+        ("work-n", spec(0, "old"), true),
+        ("work-n", spec(1, "new"), true),
+    ];
+    for (namespace, set, binds) in table {
+        let set = with(set, owned_by("Deployment", "d"));
+        let steps = vec![("deployments/n/d", spec(1, "new")), ("replicasets/n/s", set)];
+        let last_failures = [("Update replicasets".to_owned(), namespace.to_owned())].into();
+        let log = WriteLog { last_failures, ..WriteLog::default() };
+        let left = progress::check(&build_history(&[steps]), &log);
         assert_eq!(Vec::from_iter(left.iter().map(|it| it.binds_kubernetes)), [binds]);
     }
 }
