@@ -42,13 +42,7 @@ pub(in crate::histories) fn check(store: &StoreHistory, log: &WriteLog) -> Vec<F
                     // tries again only at the progress deadline.
                     "deployments" => {
                         let scaling = ("Update replicasets".to_owned(), state.namespace.to_owned());
-                        let sets = state.list("replicasets").into_iter();
-                        let mut own = sets.filter(|it| owner_uid(it) == uid(object));
-                        log.last_failures.contains(&scaling)
-                            && own.any(|it| {
-                                is_outdated(&it["spec"]["template"], object)
-                                    && number(&it["spec"]["replicas"]) > 0
-                            })
+                        log.last_failures.contains(&scaling) && must_scale_down(state, object)
                     }
                     _ => false,
                 };
@@ -58,6 +52,21 @@ pub(in crate::histories) fn check(store: &StoreHistory, log: &WriteLog) -> Vec<F
         }
     }
     findings
+}
+
+/// Returns whether a rollout has old pods, and no room to scale its new ReplicaSet up.
+fn must_scale_down(state: State<'_>, deployment: &Value) -> bool {
+    let replicas = |owner: &Value| number(&owner["spec"]["replicas"]);
+    let (mut old, mut new) = (0, 0);
+    for set in state.list("replicasets").into_iter().filter(|it| owner_uid(it) == uid(deployment)) {
+        if is_outdated(&set["spec"]["template"], deployment) {
+            old += replicas(set);
+        } else {
+            new += replicas(set);
+        }
+    }
+    let surge = number(&deployment["spec"]["strategy"]["rollingUpdate"]["maxSurge"]);
+    old > 0 && (new >= replicas(deployment) || old + new >= replicas(deployment) + surge)
 }
 
 fn find_work(state: State<'_>, resource: &str, object: &Value) -> Option<&'static str> {

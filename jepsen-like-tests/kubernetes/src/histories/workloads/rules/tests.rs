@@ -356,18 +356,26 @@ fn kubernetes_need_not_finish_a_rollout_after_it_failed_to_scale_an_old_set_down
         let template = json!({"metadata": {"annotations": {"release": release}}});
         json!({"spec": {"replicas": replicas, "template": template}})
     };
+    // The namespace of the failed write, the surge, and the replicas of the old and the new set.
     let table = [
-        ("work-n", spec(1, "old"), false),
-        ("work-other", spec(1, "old"), true),
-        ("work-n", spec(0, "old"), true),
-        ("work-n", spec(1, "new"), true),
+        ("work-n", 1, [3, 1], false),
+        ("work-n", 0, [2, 1], false),
+        ("work-n", 2, [1, 3], false),
+        ("work-n", 1, [2, 1], true),
+        ("work-n", 1, [0, 3], true),
+        ("work-other", 1, [3, 1], true),
     ];
-    for (namespace, set, binds) in table {
-        let set = with(set, owned_by("Deployment", "d"));
-        let steps = vec![("deployments/n/d", spec(1, "new")), ("replicasets/n/s", set)];
+    for (namespace, surge, [old, new], binds) in table {
+        let strategy = json!({"spec": {"strategy": {"rollingUpdate": {"maxSurge": surge}}}});
+        let steps = vec![
+            ("deployments/n/d", with(spec(3, "new"), strategy)),
+            ("replicasets/n/old", with(spec(old, "old"), owned_by("Deployment", "d"))),
+            ("replicasets/n/new", with(spec(new, "new"), owned_by("Deployment", "d"))),
+        ];
         let last_failures = [("Update replicasets".to_owned(), namespace.to_owned())].into();
         let log = WriteLog { last_failures, ..WriteLog::default() };
         let left = progress::check(&build_history(&[steps]), &log);
-        assert_eq!(Vec::from_iter(left.iter().map(|it| it.binds_kubernetes)), [binds]);
+        let found = Vec::from_iter(left.iter().map(|it| it.binds_kubernetes));
+        assert_eq!(found, [binds], "{namespace}, {surge}, {old}, {new}");
     }
 }
