@@ -13,6 +13,7 @@ from pathlib import Path
 FOLDER = Path(__file__).resolve().parent
 BLOCK = re.compile(r"(.+):(\d+)\.\d+,(\d+)\.\d+ (\d+) (\d+)")
 FUNCTION = re.compile(r"func (?:\([^)]*\) )?(\w+)")
+COMMENT = re.compile(r"(^|\s)//.*")
 GENERATED = re.compile(r"generated(?!\.validations\.go)")
 COMPONENT = re.compile(r"k8s\.io/(?:kubernetes/pkg/(?:controller/(?:volume/)?|scheduler/framework/(?:plugins/)?))?(\w+)")
 
@@ -50,11 +51,20 @@ def read_source(file: str) -> list[str]:
     return (find_module(f"{host}/{module}") / path).read_text().split("\n")
 
 
+def find_start(block: Block) -> int:
+    """Returns the line that opens the block's scope if the block is the first in it, and otherwise the block's first line."""
+    lines = read_source(block.file)
+    for number in range(block.first_line - 1, 0, -1):
+        if code := COMMENT.sub("", lines[number - 1]).strip():
+            return number if code.endswith(("{", ":")) else block.first_line
+    return block.first_line
+
+
 def describe_position(block: Block) -> tuple[str, str]:
     """Returns the name of the block's function, and the lines that open the scopes around the block."""
     scopes: list[str] = []
     depth = sys.maxsize
-    for line in reversed(read_source(block.file)[: block.first_line]):
+    for line in reversed(read_source(block.file)[: find_start(block)]):
         indent = len(line) - len(line.lstrip("\t"))
         if line.strip() and indent < depth:
             depth = indent
@@ -86,8 +96,9 @@ def print_blocks(blocks: list[Block]) -> None:
     for block in blocks:
         if (current := f"{block.file} {describe_position(block)[0]}") != heading:
             print(heading := current)
-        lines = read_source(block.file)[block.first_line - 1 : min(block.last_line, block.first_line + 1)]
-        print(f"  {block.first_line}: {' '.join(line.strip() for line in lines)[:200]}")
+        start = find_start(block)
+        lines = read_source(block.file)[start - 1 : min(block.last_line, start + 1)]
+        print(f"  {start}: {' '.join(line.strip() for line in lines)[:200]}")
 
 
 def print_components(blocks: list[Block]) -> None:
