@@ -92,10 +92,12 @@ check_healthy() {
   check_requests "$1" "${workers[@]}"
 }
 
-# A connection to a pod that an earlier fault has ended can fail a later request; docs/concepts/failover.md explains how.
-forget_former_pods() {
+# A connection that got no reply before a fault can fail a later request; docs/concepts/failover.md explains how. It went to a pod that
+# has ended, or to the address of a Service that kube-proxy did not translate yet.
+forget_unanswered_connections() {
   local worker address
   kubectl get pods -l 'app in (web-w1, web-w2)' -o "jsonpath={range .items[*]}{.status.podIP}{'\n'}{end}" | tee -a web.all >web.now
+  kubectl get services web-w1 web-w2 -o "jsonpath={range .items[*]}{.spec.clusterIP}{'\n'}{end}" >>web.all
   sort -u web.all | { grep -vxFf web.now || true; } | while read -r address; do
     # conntrack fails if no entry matches.
     for worker in "${workers[@]}"; do on "$worker" conntrack -D -p tcp --reply-src "$address" --reply-port-src 80 &>/dev/null || true; done
@@ -107,7 +109,7 @@ begin_fault() {
   use_server "$(all_but "$1" "${servers[@]}" | tail -n 1)"
   mapfile -t spared < <(all_but "$1" "${workers[@]}")
   describe_workers "${spared[@]}" >spared.before
-  forget_former_pods
+  forget_unanswered_connections
   mark_requests
 }
 
