@@ -1,5 +1,8 @@
-//! Frame-level HTTP/2 tests: unusual `:authority` values, and bursts that must not close a
-//! connection.
+//! Frame-level HTTP/2 tests: unusual `:authority` values, bursts that must not close a connection,
+//! and responses that must not hold up other calls.
+
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BufMut as _;
 use loona_hpack::{Decoder, Encoder};
@@ -10,12 +13,15 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::mpsc;
 
-use crate::support::{TEST_TIMEOUT, TestMember, one, one_with};
+use crate::support::{
+    MemberDisks, SteppedClock, TEST_TIMEOUT, TestMember, eventually, one, one_on, one_with,
+};
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
+const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
@@ -52,6 +58,13 @@ impl StreamResponse {
 impl FrameClient {
     /// Connects with a stream window of zero, so that no response body is sent yet.
     async fn connect(node: &TestMember, authority: &'static str) -> Self {
+        let mut client = Self::connect_without_windows(node, authority).await;
+        client.open_window(0);
+        client
+    }
+
+    /// Also leaves the connection's window at its initial 64 KiB.
+    async fn connect_without_windows(node: &TestMember, authority: &'static str) -> Self {
         let (reader, mut socket) =
             TcpStream::connect(&node.address).await.expect("open").into_split();
         let (writer, mut bursts) = mpsc::unbounded_channel::<Vec<u8>>();
@@ -66,7 +79,6 @@ impl FrameClient {
         let mut client =
             FrameClient { authority, queued, writer, reader, encoder, decoder, next_stream: 1 };
         client.queue(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]);
-        client.open_window(0);
         client
     }
 
@@ -112,22 +124,41 @@ impl FrameClient {
         self.receive(stream).await
     }
 
+    /// Queues a read whose response is limited only by the connection's window.
+    fn queue_range(&mut self, key: &'static str) -> u32 {
+        let stream = self.open_call(RANGE, &[]);
+        let range = pb::RangeRequest { key: key.into(), serializable: true, ..Default::default() };
+        self.queue_message(stream, &range.encode_to_vec(), END_STREAM);
+        self.open_window(stream);
+        stream
+    }
+
+    fn send(&mut self) {
+        self.writer.send(std::mem::take(&mut self.queued)).expect("the writer runs");
+    }
+
+    /// Returns the type, flags, stream and payload of the next frame.
+    async fn next_frame(&mut self) -> (u8, u8, u32, Vec<u8>) {
+        let mut header = [0; 9];
+        let read = tokio::time::timeout(TEST_TIMEOUT, self.reader.read_exact(&mut header));
+        read.await.expect("a frame in time").expect("the connection stays open");
+        let [a, b, c, kind, flags, stream @ ..] = header;
+        let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
+        self.reader.read_exact(&mut payload).await.expect("a whole frame");
+        (kind, flags, u32::from_be_bytes(stream), payload)
+    }
+
     /// Returns the whole response of a stream. Panics if the connection ends.
     async fn receive(&mut self, wanted: u32) -> StreamResponse {
         self.open_window(wanted);
-        self.writer.send(std::mem::take(&mut self.queued)).expect("the writer runs");
+        self.send();
         let mut response = StreamResponse::default();
         loop {
-            let mut header = [0; 9];
-            let read = tokio::time::timeout(TEST_TIMEOUT, self.reader.read_exact(&mut header));
-            read.await.expect("a frame in time").expect("the connection stays open");
-            let [a, b, c, kind, flags, stream @ ..] = header;
-            let mut payload = vec![0; u32::from_be_bytes([0, a, b, c]) as usize];
-            self.reader.read_exact(&mut payload).await.expect("a whole frame");
+            let (kind, flags, stream, payload) = self.next_frame().await;
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             assert_ne!(kind, GOAWAY, "{}", text(&payload));
             let fields = (kind == HEADERS).then(|| self.decoder.decode(&payload).expect("valid"));
-            if u32::from_be_bytes(stream) != wanted || kind == WINDOW_UPDATE {
+            if stream != wanted || kind == WINDOW_UPDATE {
                 continue;
             }
             assert_ne!(kind, RST_STREAM, "{:?}", self.authority);
@@ -141,6 +172,15 @@ impl FrameClient {
                 return response;
             }
         }
+    }
+
+    /// Sends a put, and waits until another client sees it. Reads nothing.
+    async fn assert_put_is_applied(&mut self, node: &TestMember, key: &'static str) {
+        let stream = self.open_call("/etcdserverpb.KV/Put", &[]);
+        let put = pb::PutRequest { key: key.into(), ..Default::default() };
+        self.queue_message(stream, &put.encode_to_vec(), END_STREAM);
+        self.send();
+        eventually(key, || node.get(key)).await;
     }
 
     async fn assert_is_served(&mut self) {
@@ -258,4 +298,76 @@ async fn large_metadata_is_accepted() {
     let value = "v".repeat(4000);
     let response = client.range(&[("x-large", value.as_str()); 100]).await;
     assert_eq!(response.header("grpc-status"), Some("0"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn renewals_extend_their_lease_while_their_responses_wait_for_flow_control() {
+    let clock = Arc::new(SteppedClock::default());
+    let node = one_on(&MemberDisks::new(Arc::clone(&clock) as _)).await;
+    node.lease().lease_grant(pb::LeaseGrantRequest { id: 5, ttl: 100 }).await.expect("granted");
+    let mut client = FrameClient::connect(&node, "localhost").await;
+    let stream = client.open_call(KEEP_ALIVE, &[]);
+    for _ in 0..5 {
+        clock.step(Duration::from_secs(30));
+        client.queue_message(stream, &pb::LeaseKeepAliveRequest { id: 5 }.encode_to_vec(), 0);
+        client.send();
+        eventually("the renewal", || async {
+            let request = pb::LeaseTimeToLiveRequest { id: 5, keys: false };
+            let left = node.lease().lease_time_to_live(request).await.expect("a response");
+            (left.get_ref().ttl > 90).then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_small_response_does_not_wait_for_the_end_of_large_ones() {
+    let node = one().await;
+    node.put("large", &"v".repeat(1 << 20)).await;
+    let mut client = FrameClient::connect_without_windows(&node, "localhost").await;
+    let mut last = 0;
+    for key in ["large", "large", "large", "large", "small"] {
+        last = client.queue_range(key);
+        client.send();
+        while !matches!(client.next_frame().await, (HEADERS, _, stream, _) if stream == last) {}
+    }
+    // This window is too small for even one of the large responses.
+    client.queue(WINDOW_UPDATE, 0, 0, &(512_u32 << 10).to_be_bytes());
+    client.send();
+    while !matches!(client.next_frame().await, (DATA, _, stream, _) if stream == last) {}
+}
+
+/// Returns a client that has asked for more than the sockets hold, and reads nothing.
+async fn client_with_blocked_output(node: &TestMember) -> FrameClient {
+    node.put("large", &"v".repeat(1 << 20)).await;
+    let mut client = FrameClient::connect(node, "localhost").await;
+    for _ in 0..32 {
+        client.queue_range("large");
+    }
+    client.assert_put_is_applied(node, "first").await;
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_are_served_after_a_ping_that_cannot_be_acknowledged_yet() {
+    let node = one().await;
+    let mut client = client_with_blocked_output(&node).await;
+    client.queue(PING, 0, 0, b"12345678");
+    client.assert_put_is_applied(&node, "after a ping").await;
+    client.queue(SETTINGS, 0, 0, b"");
+    client.assert_put_is_applied(&node, "after settings").await;
+    client.assert_is_served().await;
+}
+
+/// grpc-go stops reading when it cannot write its cancellations, so the server must not wait for it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_number_of_calls_is_read_while_output_is_blocked() {
+    let node = one().await;
+    let mut client = client_with_blocked_output(&node).await;
+    for _ in 0..6_000 {
+        let stream = client.open_call(RANGE, &[]);
+        client.queue(RST_STREAM, 0, stream, &CANCEL);
+    }
+    client.assert_put_is_applied(&node, "after many calls").await;
 }

@@ -54,13 +54,13 @@ pub(super) async fn serve<I: AsyncRead + AsyncWrite + Unpin>(
         let mut connection = builder(config).handshake(&mut socket).await?;
         let mut lost = pin!(wait_until_lost(connection.ping_pong(), config, &pace));
         tokio::select! {
-            closed = accept_requests(&mut connection, &handler) => return closed,
+            closed = accept_requests(&mut connection, &handler, &pace) => return closed,
             () = &mut lost => return Ok(()),
             () = drain => {}
         }
         connection.graceful_shutdown();
         tokio::select! {
-            closed = accept_requests(&mut connection, &handler) => closed?,
+            closed = accept_requests(&mut connection, &handler, &pace) => closed?,
             () = lost => return Ok(()),
         }
         // Wait for the client to close first, because input on a closed socket makes TCP drop the
@@ -98,12 +98,16 @@ fn builder(config: &ServerConfig) -> Builder {
 async fn accept_requests<I: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<I, Bytes>,
     handler: &impl Fn(http::Request<Body>) -> (DispatchFuture, RunningCalls),
+    pace: &ReadPace,
 ) -> Result<(), h2::Error> {
     while let Some(accepted) = connection.accept().await {
         let (request, sender) = accepted?;
         let (head, frames) = request.into_parts();
         let (body, mut collector) = request_body::split(frames);
         let (response, running) = handler(http::Request::from_parts(head, body));
+        if matches!(response, DispatchFuture::Grpc { .. }) {
+            pace.exempt_call();
+        }
         tokio::spawn(async move {
             let mut sending = pin!(response::send(response, running, sender));
             let sent = poll_fn(|context| {

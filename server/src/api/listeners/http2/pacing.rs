@@ -4,20 +4,22 @@
 //! interrupts it, so that the requests' own tasks run in between.
 //!
 //! Invariants: reading stops after [`TURN_BYTES`] until the connection's task is polled again.
-//! While output is blocked, it stops whenever the client is [`BACKLOG_BYTES_MAX`] ahead of what it
-//! has read.
+//! Blocked output stops it only while the client is [`BACKLOG_BYTES_MAX`] ahead of what it has read,
+//! or while [`OVERFLOW_BYTES_MAX`] is reached. Output keeps its order.
 //! Must not know: the payload of a frame.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use bytes::{Buf as _, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep, sleep};
 
-use crate::api::listeners::frames::{Frames, HEADERS, PREFACE_BYTES};
+use crate::api::listeners::frames::{Frames, HEADERS, PREFACE_BYTES, RST_STREAM};
 
 /// The weight of a frame that can start a call. *Units*: bytes.
 const HEADERS_WEIGHT: usize = 128;
@@ -30,6 +32,12 @@ const TURN_BYTES: usize = 128 << 10;
 /// The backlog at which reading stops. Linux wakes a blocked writer only after it has sent a third
 /// of its buffer, so this must hold many seconds of lease renewals on a slow link. *Units*: bytes.
 const BACKLOG_BYTES_MAX: usize = 512 << 10;
+/// How long the backlog may stop reading before the connection ends. grpc-go does not read while it
+/// cannot write, so both sides could otherwise wait for ever.
+const SUSPENSION_MAX: Duration = Duration::from_secs(30);
+/// The amount of blocked output that is taken from h2 to let it read on. It reads nothing until it
+/// has room for the acknowledgement of a PING or SETTINGS frame. *Units*: bytes.
+const OVERFLOW_BYTES_MAX: usize = 256 << 10;
 
 /// The state that a [`PacedConnection`] shares with the task that polls it.
 #[derive(Debug)]
@@ -39,6 +47,8 @@ pub(super) struct ReadPace(Mutex<PaceState>);
 struct PaceState {
     turn_bytes: usize,
     last_read: Instant,
+    /// Whether no read has had to wait in this turn. Until then, h2 writes only in order to read on.
+    is_reading: bool,
     /// Whether the latest write or flush had to wait.
     is_blocked: bool,
     /// The weight of the frames read since output became blocked, minus the bytes sent since then.
@@ -50,23 +60,39 @@ impl PaceState {
     fn is_suspended(&self) -> bool {
         self.backlog_bytes.is_some_and(|bytes| bytes >= BACKLOG_BYTES_MAX)
     }
+
+    fn reduce_backlog(&mut self, bytes: usize) {
+        self.backlog_bytes = self.backlog_bytes.map(|backlog| backlog.saturating_sub(bytes));
+    }
 }
 
 impl ReadPace {
     pub(super) fn new() -> Self {
-        let last_read = Instant::now();
-        let state = PaceState { turn_bytes: 0, last_read, is_blocked: false, backlog_bytes: None };
-        ReadPace(Mutex::new(state))
+        ReadPace(Mutex::new(PaceState {
+            turn_bytes: 0,
+            last_read: Instant::now(),
+            is_reading: true,
+            is_blocked: false,
+            backlog_bytes: None,
+        }))
     }
 
     /// Allows reading again. The task calls this each time it is polled.
     pub(super) fn begin_turn(&self) {
         let mut state = self.0.lock();
-        state.turn_bytes = 0;
+        (state.turn_bytes, state.is_reading) = (0, true);
         // h2 ends each turn by writing until its queue is empty or a write has to wait.
         if !state.is_blocked {
             state.backlog_bytes = None;
         }
+    }
+
+    /// Takes a call and its message out of the backlog. The backlog is to bound rejections, and a
+    /// client could hold as much memory by leaving the call open.
+    ///
+    /// Order: the caller must poll the connection afterwards.
+    pub(super) fn exempt_call(&self) {
+        self.0.lock().reduce_backlog(HEADERS_WEIGHT + FRAME_WEIGHT);
     }
 
     /// Returns when the client last sent anything.
@@ -82,7 +108,7 @@ impl ReadPace {
             if state.is_suspended() {
                 context.waker().wake_by_ref();
             }
-            state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog.saturating_sub(bytes));
+            state.reduce_backlog(bytes);
         } else {
             state.backlog_bytes.get_or_insert(0);
         }
@@ -95,12 +121,32 @@ pub(super) struct PacedConnection<I> {
     connection: I,
     pace: Arc<ReadPace>,
     frames: Frames,
+    /// Output that h2 regards as written.
+    overflow: BytesMut,
+    /// The timer that ends the connection while the backlog stops reading.
+    suspension: Option<Pin<Box<Sleep>>>,
 }
 
 impl<I> PacedConnection<I> {
     /// Wraps a client connection, starting at its preface.
     pub(super) fn new(connection: I, pace: Arc<ReadPace>) -> Self {
-        PacedConnection { connection, pace, frames: Frames::after(PREFACE_BYTES) }
+        let frames = Frames::after(PREFACE_BYTES);
+        PacedConnection { connection, pace, frames, overflow: BytesMut::new(), suspension: None }
+    }
+}
+
+impl<I: AsyncWrite + Unpin> PacedConnection<I> {
+    fn poll_write_overflow(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while !self.overflow.is_empty() {
+            let written = Pin::new(&mut self.connection).poll_write(context, &self.overflow)?;
+            self.pace.record_output(context, written);
+            match ready!(written) {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                bytes if bytes < self.overflow.len() => self.overflow.advance(bytes),
+                _ => self.overflow = BytesMut::new(),
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -112,16 +158,20 @@ impl<I: AsyncRead + Unpin> AsyncRead for PacedConnection<I> {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         let mut state = this.pace.0.lock();
+        state.is_reading = false;
         if state.is_suspended() {
             // The next write that succeeds wakes the task.
-            return Poll::Pending;
+            let timer = this.suspension.get_or_insert_with(|| Box::pin(sleep(SUSPENSION_MAX)));
+            return timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()));
         }
+        this.suspension = None;
         if state.turn_bytes >= TURN_BYTES {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut this.connection).poll_read(context, buffer))?;
+        state.is_reading = true;
         if state.turn_bytes == 0 {
             state.last_read = Instant::now();
         }
@@ -130,7 +180,10 @@ impl<I: AsyncRead + Unpin> AsyncRead for PacedConnection<I> {
         while let Some(frame) = this.frames.next(&mut input) {
             let weight = if frame.kind == HEADERS { HEADERS_WEIGHT } else { FRAME_WEIGHT };
             state.turn_bytes += weight;
-            state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog + weight);
+            // A cancellation gets no response.
+            if frame.kind != RST_STREAM {
+                state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog + weight);
+            }
         }
         Poll::Ready(Ok(()))
     }
@@ -150,9 +203,19 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for PacedConnection<I> {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.connection).poll_write_vectored(context, parts)?;
-        self.pace.record_output(context, written);
-        written.map(Ok)
+        if self.poll_write_overflow(context)?.is_ready() {
+            let written = Pin::new(&mut self.connection).poll_write_vectored(context, parts)?;
+            self.pace.record_output(context, written);
+            if written.is_ready() {
+                return written.map(Ok);
+            }
+        }
+        let before = self.overflow.len();
+        if !self.pace.0.lock().is_reading || before >= OVERFLOW_BYTES_MAX {
+            return Poll::Pending;
+        }
+        parts.iter().for_each(|part| self.overflow.extend_from_slice(part));
+        Poll::Ready(Ok(self.overflow.len() - before))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -160,12 +223,19 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for PacedConnection<I> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.connection).poll_flush(context)?;
-        self.pace.record_output(context, flushed.map(|()| 0));
-        flushed.map(Ok)
+        if self.poll_write_overflow(context)?.is_ready() {
+            let flushed = Pin::new(&mut self.connection).poll_flush(context)?;
+            self.pace.record_output(context, flushed.map(|()| 0));
+            if flushed.is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        // h2 flushes again after it has read all that it can.
+        if self.pace.0.lock().is_reading { Poll::Ready(Ok(())) } else { Poll::Pending }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.poll_write_overflow(context))?;
         Pin::new(&mut self.connection).poll_shutdown(context)
     }
 }

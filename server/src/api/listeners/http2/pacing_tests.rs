@@ -7,9 +7,10 @@ use std::task::{Wake, Waker};
 use bytes::{BufMut as _, Bytes};
 use futures::FutureExt as _;
 use tokio::io::{AsyncReadExt as _, DuplexStream, duplex, join};
+use tokio::runtime::{Builder, Runtime};
 
 use super::*;
-use crate::api::listeners::frames::HEADER_BYTES;
+use crate::api::listeners::frames::{HEADER_BYTES, PING};
 
 const SETTINGS: u8 = 4;
 const UNKNOWN: u8 = 200;
@@ -72,6 +73,8 @@ struct PacedServer {
     input: Arc<Mutex<Cursor<Vec<u8>>>>,
     output: DuplexStream,
     received_bytes: usize,
+    /// The timers. They advance only when a test says so.
+    runtime: Runtime,
 }
 
 impl PacedServer {
@@ -88,15 +91,23 @@ impl PacedServer {
             panic!("the server returned {accepted:?}");
         });
         let woken = Arc::new(WokenFlag(true.into()));
-        PacedServer { serving, pace, woken, input, output, received_bytes: 0 }
+        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+        let runtime = runtime.expect("a runtime");
+        PacedServer { serving, pace, woken, input, output, received_bytes: 0, runtime }
     }
 
     fn run_until_idle(&mut self) {
+        let _entered = self.runtime.enter();
         let waker = Waker::from(Arc::clone(&self.woken));
         while self.woken.0.swap(false, Ordering::Relaxed) {
             self.pace.begin_turn();
             assert!(self.serving.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
         }
+    }
+
+    fn wait(&mut self, duration: Duration) {
+        self.runtime.block_on(async { sleep(duration).await });
+        self.run_until_idle();
     }
 
     fn read_bytes(&self) -> usize {
@@ -144,9 +155,10 @@ fn a_turn_ends_after_few_large_frames() {
 }
 
 /// Returns an idle server whose output is blocked, and whose input continues with `count` frames.
-fn blocked_server(count: usize, payload_bytes: usize) -> PacedServer {
+fn blocked_server(count: usize, kind: u8, payload_bytes: usize) -> PacedServer {
     let mut input = rejected_requests(3_000, |_, _| {});
-    (0..count).for_each(|_| put_frame(&mut input, UNKNOWN, 0, 0, &vec![0; payload_bytes]));
+    let stream = u32::from(kind == RST_STREAM);
+    (0..count).for_each(|_| put_frame(&mut input, kind, 0, stream, &vec![0; payload_bytes]));
     let mut server = PacedServer::new(input);
     server.run_until_idle();
     assert!(server.pace.0.lock().is_blocked);
@@ -154,9 +166,11 @@ fn blocked_server(count: usize, payload_bytes: usize) -> PacedServer {
 }
 
 #[test]
-fn large_values_and_many_renewals_are_read_while_output_is_blocked() {
-    for (count, payload_bytes) in [(200, 16_000), (20_000, 15)] {
-        let server = blocked_server(count, payload_bytes);
+fn large_values_renewals_cancellations_and_pings_are_read_while_output_is_blocked() {
+    let (values, renewals) = ((200, UNKNOWN, 16_000), (20_000, UNKNOWN, 15));
+    let (cancellations, pings) = ((50_000, RST_STREAM, 4), (5_000, PING, 8));
+    for (count, kind, payload_bytes) in [values, renewals, cancellations, pings] {
+        let server = blocked_server(count, kind, payload_bytes);
         let input_bytes = server.input.lock().get_ref().len();
         assert_eq!(server.read_bytes(), input_bytes, "{count} frames");
     }
@@ -164,11 +178,40 @@ fn large_values_and_many_renewals_are_read_while_output_is_blocked() {
 
 #[test]
 fn reading_resumes_before_all_output_is_sent() {
-    let mut server = blocked_server(100_000, 15);
+    let mut server = blocked_server(100_000, UNKNOWN, 15);
     let read_bytes = server.read_bytes();
     while server.read_bytes() == read_bytes {
         assert!(server.receive(1_000));
         server.run_until_idle();
     }
     assert!(server.pace.0.lock().is_blocked);
+}
+
+#[test]
+fn a_flood_of_pings_is_read_only_as_fast_as_its_acknowledgements() {
+    let mut server = blocked_server(100_000, PING, 8);
+    assert!(server.read_bytes() < 2 * OVERFLOW_BYTES_MAX, "{} bytes", server.read_bytes());
+    while server.receive(10_000) {
+        server.run_until_idle();
+    }
+    assert!(server.received_bytes >= 100_000 * (HEADER_BYTES + 8) + 3_000 * REJECTION_BYTES);
+}
+
+#[test]
+fn a_suspended_connection_lasts_while_its_client_reads() {
+    let mut server = blocked_server(200_000, UNKNOWN, 15);
+    for _ in 0..2 {
+        server.wait(SUSPENSION_MAX - Duration::from_secs(1));
+        let read_bytes = server.read_bytes();
+        while server.read_bytes() == read_bytes {
+            assert!(server.receive(1_000));
+            server.run_until_idle();
+        }
+    }
+}
+
+#[test]
+#[should_panic(expected = "TimedOut")]
+fn a_suspended_connection_ends_if_its_client_reads_nothing() {
+    blocked_server(100_000, UNKNOWN, 15).wait(SUSPENSION_MAX + Duration::from_secs(1));
 }

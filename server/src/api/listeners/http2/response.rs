@@ -1,7 +1,7 @@
 //! Sends the response of one HTTP/2 stream.
 //!
 //! Invariants: the handler and its body are dropped as soon as the client resets the stream; the
-//! body is read at most one chunk ahead of the client's window.
+//! body is read at most [`AHEAD_BYTES_MAX`] and one chunk ahead of the client's window.
 //! Must not know: what a response means.
 
 use std::future::poll_fn;
@@ -23,6 +23,11 @@ use crate::clock;
 /// Headers of HTTP/1 that HTTP/2 forbids. *Source*: RFC 9113, section 8.2.2.
 const CONNECTION_HEADERS: [&str; 5] =
     ["connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"];
+
+/// The amount that a stream passes to h2 before it waits for the client's window. It lets a stream
+/// renew leases while its responses wait. It also makes streams take turns, because h2 gives a
+/// stream the window for all that it has passed. *Source*: grpc-go's write quota. *Units*: bytes.
+const AHEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Runs the handler and sends its response. *Errors*: the stream was reset or the connection ended.
 pub(super) async fn send(
@@ -77,12 +82,13 @@ fn complete_page_headers(headers: &mut HeaderMap, body: &MeteredBody) {
 }
 
 async fn send_body(mut body: MeteredBody, mut stream: SendStream<Bytes>) -> Result<(), h2::Error> {
+    let mut ahead_bytes = 0;
     loop {
         let next = poll_fn(|context| {
             check_open(&mut stream, context)?;
             Pin::new(&mut body).poll_frame(context).map(Ok::<_, h2::Error>)
         });
-        let data = match next.await?.map(|frame| frame.map(http_body::Frame::into_data)) {
+        let mut data = match next.await?.map(|frame| frame.map(http_body::Frame::into_data)) {
             None => return stream.send_data(Bytes::new(), true),
             Some(Ok(Ok(data))) => data,
             Some(Ok(Err(frame))) => {
@@ -94,17 +100,20 @@ async fn send_body(mut body: MeteredBody, mut stream: SendStream<Bytes>) -> Resu
                 return Ok(());
             }
         };
-        if !data.is_empty() {
-            // Reserve only one byte; h2 buffers the rest of the chunk. A larger reservation would
-            // make other streams wait.
+        while !data.is_empty() {
+            let piece = data.split_to(data.len().min(AHEAD_BYTES_MAX));
+            // h2 grants this byte once all earlier pieces have their window.
             stream.reserve_capacity(1);
-            poll_fn(|context| poll_window(&mut stream, context)).await?;
-        }
-        if body.is_end_stream() {
-            return stream.send_data(data, true);
-        }
-        if !data.is_empty() {
-            stream.send_data(data, false)?;
+            if stream.capacity() > 0 || ahead_bytes + piece.len() > AHEAD_BYTES_MAX {
+                poll_fn(|context| poll_window(&mut stream, context)).await?;
+                ahead_bytes = 0;
+            }
+            ahead_bytes += piece.len();
+            let is_last = data.is_empty() && body.is_end_stream();
+            stream.send_data(piece, is_last)?;
+            if is_last {
+                return Ok(());
+            }
         }
     }
 }
