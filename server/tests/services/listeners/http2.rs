@@ -90,7 +90,11 @@ impl FrameClient {
     }
 
     fn open_window(&mut self, stream: u32) {
-        self.queue(WINDOW_UPDATE, 0, stream, &(1_u32 << 30).to_be_bytes());
+        self.grant_window(stream, 1 << 30);
+    }
+
+    fn grant_window(&mut self, stream: u32, bytes: usize) {
+        self.queue(WINDOW_UPDATE, 0, stream, &u32::try_from(bytes).expect("small").to_be_bytes());
     }
 
     fn open(&mut self, method: &str, path: &str, more: &[(&str, &str)], flags: u8) -> u32 {
@@ -307,9 +311,26 @@ async fn renewals_extend_their_lease_while_their_responses_wait_for_flow_control
     node.lease().lease_grant(pb::LeaseGrantRequest { id: 5, ttl: 100 }).await.expect("granted");
     let mut client = FrameClient::connect(&node, "localhost").await;
     let stream = client.open_call(KEEP_ALIVE, &[]);
+    let renewal = pb::LeaseKeepAliveRequest { id: 5 };
+    // The stream has already sent almost 64 KiB, and never had any window to spare.
+    let responses = node.lease().lease_keep_alive(tokio_stream::once(renewal)).await;
+    let response = responses.expect("opened").into_inner().message().await.expect("no error");
+    let response_bytes = 5 + response.expect("a response").encoded_len();
+    let earlier = (64 << 10) / response_bytes;
+    (0..earlier).for_each(|_| client.queue_message(stream, &renewal.encode_to_vec(), 0));
+    client.send();
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    let mut missing_bytes = earlier * response_bytes;
+    client.grant_window(stream, missing_bytes);
+    client.send();
+    while missing_bytes > 0 {
+        if let (DATA, _, _, payload) = client.next_frame().await {
+            missing_bytes -= payload.len();
+        }
+    }
     for _ in 0..5 {
         clock.step(Duration::from_secs(30));
-        client.queue_message(stream, &pb::LeaseKeepAliveRequest { id: 5 }.encode_to_vec(), 0);
+        client.queue_message(stream, &renewal.encode_to_vec(), 0);
         client.send();
         eventually("the renewal", || async {
             let request = pb::LeaseTimeToLiveRequest { id: 5, keys: false };
@@ -332,9 +353,21 @@ async fn a_small_response_does_not_wait_for_the_end_of_large_ones() {
         while !matches!(client.next_frame().await, (HEADERS, _, stream, _) if stream == last) {}
     }
     // This window is too small for even one of the large responses.
-    client.queue(WINDOW_UPDATE, 0, 0, &(512_u32 << 10).to_be_bytes());
+    client.grant_window(0, 512 << 10);
     client.send();
     while !matches!(client.next_frame().await, (DATA, _, stream, _) if stream == last) {}
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn cancelling_a_call_whose_last_response_waits_for_flow_control_frees_its_stream() {
+    let node = one_with("--max-concurrent-streams=1").await;
+    let mut client = FrameClient::connect(&node, "localhost").await;
+    let stream = client.open_call(KEEP_ALIVE, &[("grpc-timeout", "200m")]);
+    client.queue_message(stream, &pb::LeaseKeepAliveRequest { id: 5 }.encode_to_vec(), 0);
+    client.send();
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    client.queue(RST_STREAM, 0, stream, &CANCEL);
+    client.assert_is_served().await;
 }
 
 /// Returns a client that has asked for more than the sockets hold, and reads nothing.
@@ -362,7 +395,7 @@ async fn requests_are_served_after_a_ping_that_cannot_be_acknowledged_yet() {
 
 /// grpc-go stops reading when it cannot write its cancellations, so the server must not wait for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_number_of_calls_is_read_while_output_is_blocked() {
+async fn thousands_of_calls_are_read_while_output_is_blocked() {
     let node = one().await;
     let mut client = client_with_blocked_output(&node).await;
     for _ in 0..6_000 {

@@ -109,13 +109,14 @@ async fn accept_requests<I: AsyncRead + AsyncWrite + Unpin>(
             pace.exempt_call();
         }
         tokio::spawn(async move {
-            let mut sending = pin!(response::send(response, running, sender));
-            let sent = poll_fn(|context| {
-                collector.collect(context);
-                sending.as_mut().poll(context)
-            });
-            if let Err(error) = sent.await {
-                tracing::trace!(%error, "a response was not sent completely");
+            match collector.collect_during(pin!(response::send(response, running, sender))).await {
+                // h2 0.4.21 counts a stream for ever if it is dropped before its request has ended,
+                // and is then cancelled while its data waits for flow control.
+                Ok(Some(body)) if collector.is_open() => {
+                    collector.collect_during(pin!(body.wait_until_sent())).await;
+                }
+                Ok(_) => {}
+                Err(error) => tracing::trace!(%error, "a response was not sent completely"),
             }
         });
     }

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-use crate::api::listeners::frames::{Frames, HEADERS, PREFACE_BYTES, RST_STREAM};
+use crate::api::listeners::frames::{Frames, HEADERS, PREFACE_BYTES};
 
 /// The weight of a frame that can start a call. *Units*: bytes.
 const HEADERS_WEIGHT: usize = 128;
@@ -87,12 +87,12 @@ impl ReadPace {
         }
     }
 
-    /// Takes a call and its message out of the backlog. The backlog is to bound rejections, and a
-    /// client could hold as much memory by leaving the call open.
+    /// Takes the headers of a valid call out of the backlog, because a client could hold as much
+    /// memory by leaving the call open. Its messages and its cancellation still count.
     ///
     /// Order: the caller must poll the connection afterwards.
     pub(super) fn exempt_call(&self) {
-        self.0.lock().reduce_backlog(HEADERS_WEIGHT + FRAME_WEIGHT);
+        self.0.lock().reduce_backlog(HEADERS_WEIGHT);
     }
 
     /// Returns when the client last sent anything.
@@ -180,10 +180,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for PacedConnection<I> {
         while let Some(frame) = this.frames.next(&mut input) {
             let weight = if frame.kind == HEADERS { HEADERS_WEIGHT } else { FRAME_WEIGHT };
             state.turn_bytes += weight;
-            // A cancellation gets no response.
-            if frame.kind != RST_STREAM {
-                state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog + weight);
-            }
+            state.backlog_bytes = state.backlog_bytes.map(|backlog| backlog + weight);
         }
         Poll::Ready(Ok(()))
     }

@@ -157,8 +157,7 @@ fn a_turn_ends_after_few_large_frames() {
 /// Returns an idle server whose output is blocked, and whose input continues with `count` frames.
 fn blocked_server(count: usize, kind: u8, payload_bytes: usize) -> PacedServer {
     let mut input = rejected_requests(3_000, |_, _| {});
-    let stream = u32::from(kind == RST_STREAM);
-    (0..count).for_each(|_| put_frame(&mut input, kind, 0, stream, &vec![0; payload_bytes]));
+    (0..count).for_each(|_| put_frame(&mut input, kind, 0, 0, &vec![0; payload_bytes]));
     let mut server = PacedServer::new(input);
     server.run_until_idle();
     assert!(server.pace.0.lock().is_blocked);
@@ -166,10 +165,9 @@ fn blocked_server(count: usize, kind: u8, payload_bytes: usize) -> PacedServer {
 }
 
 #[test]
-fn large_values_renewals_cancellations_and_pings_are_read_while_output_is_blocked() {
+fn large_values_renewals_and_pings_are_read_while_output_is_blocked() {
     let (values, renewals) = ((200, UNKNOWN, 16_000), (20_000, UNKNOWN, 15));
-    let (cancellations, pings) = ((50_000, RST_STREAM, 4), (5_000, PING, 8));
-    for (count, kind, payload_bytes) in [values, renewals, cancellations, pings] {
+    for (count, kind, payload_bytes) in [values, renewals, (5_000, PING, 8)] {
         let server = blocked_server(count, kind, payload_bytes);
         let input_bytes = server.input.lock().get_ref().len();
         assert_eq!(server.read_bytes(), input_bytes, "{count} frames");

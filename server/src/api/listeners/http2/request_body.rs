@@ -7,6 +7,7 @@
 //! take, so the windows bound the buffers of a connection.
 //! Must not know: gRPC's messages.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -48,10 +49,24 @@ struct BodyBuffer {
 pub(super) struct FrameCollector(Option<(RecvStream, Arc<Mutex<BodyBuffer>>)>);
 
 impl FrameCollector {
+    /// Returns whether the client may send more of the request.
+    pub(super) fn is_open(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Runs a future, and collects the request's frames meanwhile.
+    pub(super) async fn collect_during<F: Future>(&mut self, mut future: Pin<&mut F>) -> F::Output {
+        poll_fn(|context| {
+            self.collect(context);
+            future.as_mut().poll(context)
+        })
+        .await
+    }
+
     /// Takes all frames that have arrived, and wakes the task when there are more.
     ///
     /// Order: a task that also reads the body must do so after this call; it is not woken for that.
-    pub(super) fn collect(&mut self, context: &mut Context<'_>) {
+    fn collect(&mut self, context: &mut Context<'_>) {
         let Some((frames, buffer)) = &mut self.0 else { return };
         let mut buffer = buffer.lock();
         let mut has_changed = false;

@@ -1,18 +1,20 @@
 //! Sends the response of one HTTP/2 stream.
 //!
 //! Invariants: the handler and its body are dropped as soon as the client resets the stream; the
-//! body is read at most [`AHEAD_BYTES_MAX`] and one chunk ahead of the client's window.
+//! body is read at most [`UNSENT_BYTES_MAX`] and one chunk ahead of what h2 has written.
 //! Must not know: what a response means.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
-use std::task::{Context, Poll, ready};
+use std::sync::Arc;
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
 use http::{HeaderMap, HeaderValue, Response, header};
 use http_body::Body as _;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep_until;
 
 use crate::api::grpc::grpc_go;
@@ -24,17 +26,39 @@ use crate::clock;
 const CONNECTION_HEADERS: [&str; 5] =
     ["connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"];
 
-/// The amount that a stream passes to h2 before it waits for the client's window. It lets a stream
-/// renew leases while its responses wait. It also makes streams take turns, because h2 gives a
-/// stream the window for all that it has passed. *Source*: grpc-go's write quota. *Units*: bytes.
-const AHEAD_BYTES_MAX: usize = 64 << 10;
+/// The amount of a body that h2 may hold. A stream that is below it renews leases while its responses
+/// wait. It also makes streams take turns, because h2 gives a stream the window for all that it
+/// holds. *Source*: grpc-go's write quota. *Units*: bytes.
+const UNSENT_BYTES_MAX: u32 = 64 << 10;
+/// The size of the pieces that h2 gets. One can be queued while another is written. *Units*: bytes.
+const PIECE_BYTES_MAX: usize = UNSENT_BYTES_MAX as usize / 2;
 
-/// Runs the handler and sends its response. *Errors*: the stream was reset or the connection ended.
+/// A stream that sends a response body.
+pub(super) struct BodySender {
+    stream: SendStream<Bytes>,
+    /// Has a permit for each further byte that h2 may hold.
+    quota: Arc<Semaphore>,
+}
+
+/// Data that returns its permits when h2 drops it: once it is written, or its stream has ended.
+struct UnsentPiece {
+    bytes: Bytes,
+    _permits: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for UnsentPiece {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Runs the handler and passes its response to h2. Returns the sender of the body, if there is one.
+/// *Errors*: the stream was reset or the connection ended.
 pub(super) async fn send(
     handler: DispatchFuture,
     running: RunningCalls,
     mut sender: SendResponse<Bytes>,
-) -> Result<(), h2::Error> {
+) -> Result<Option<BodySender>, h2::Error> {
     let (mut head, body) = run_handler(handler, &mut sender).await?.into_parts();
     drop(running);
     if !grpc_go::is_grpc_type(&head.headers) {
@@ -42,7 +66,13 @@ pub(super) async fn send(
     }
     let is_empty = body.is_end_stream();
     let stream = sender.send_response(Response::from_parts(head, ()), is_empty)?;
-    if is_empty { Ok(()) } else { send_body(body, stream).await }
+    if is_empty {
+        return Ok(None);
+    }
+    let quota = Arc::new(Semaphore::new(UNSENT_BYTES_MAX as usize));
+    let mut sender = BodySender { stream, quota };
+    sender.send(body).await?;
+    Ok(Some(sender))
 }
 
 async fn run_handler(
@@ -81,59 +111,43 @@ fn complete_page_headers(headers: &mut HeaderMap, body: &MeteredBody) {
     }
 }
 
-async fn send_body(mut body: MeteredBody, mut stream: SendStream<Bytes>) -> Result<(), h2::Error> {
-    let mut ahead_bytes = 0;
-    loop {
-        let next = poll_fn(|context| {
-            check_open(&mut stream, context)?;
-            Pin::new(&mut body).poll_frame(context).map(Ok::<_, h2::Error>)
-        });
-        let mut data = match next.await?.map(|frame| frame.map(http_body::Frame::into_data)) {
-            None => return stream.send_data(Bytes::new(), true),
-            Some(Ok(Ok(data))) => data,
-            Some(Ok(Err(frame))) => {
-                return stream.send_trailers(frame.into_trailers().unwrap_or_default());
-            }
-            Some(Err(error)) => {
-                tracing::debug!(%error, "a response body failed");
-                stream.send_reset(Reason::INTERNAL_ERROR);
-                return Ok(());
-            }
-        };
-        while !data.is_empty() {
-            let piece = data.split_to(data.len().min(AHEAD_BYTES_MAX));
-            // h2 grants this byte once all earlier pieces have their window.
-            stream.reserve_capacity(1);
-            if stream.capacity() > 0 || ahead_bytes + piece.len() > AHEAD_BYTES_MAX {
-                poll_fn(|context| poll_window(&mut stream, context)).await?;
-                ahead_bytes = 0;
-            }
-            ahead_bytes += piece.len();
-            let is_last = data.is_empty() && body.is_end_stream();
-            stream.send_data(piece, is_last)?;
-            if is_last {
-                return Ok(());
+impl BodySender {
+    async fn send(&mut self, mut body: MeteredBody) -> Result<(), h2::Error> {
+        loop {
+            let next = poll_fn(|context| match self.stream.poll_reset(context) {
+                Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason?))),
+                Poll::Pending => Pin::new(&mut body).poll_frame(context).map(Ok),
+            });
+            let mut data = match next.await?.map(|frame| frame.map(http_body::Frame::into_data)) {
+                None => return self.stream.send_data(Bytes::new(), true),
+                Some(Ok(Ok(data))) => data,
+                Some(Ok(Err(frame))) => {
+                    return self.stream.send_trailers(frame.into_trailers().unwrap_or_default());
+                }
+                Some(Err(error)) => {
+                    tracing::debug!(%error, "a response body failed");
+                    self.stream.send_reset(Reason::INTERNAL_ERROR);
+                    return Ok(());
+                }
+            };
+            while !data.is_empty() {
+                let bytes = data.split_to(data.len().min(PIECE_BYTES_MAX));
+                let piece = UnsentPiece { _permits: self.acquire(bytes.len() as u32).await, bytes };
+                let is_last = data.is_empty() && body.is_end_stream();
+                self.stream.send_data(Bytes::from_owner(piece), is_last)?;
+                if is_last {
+                    return Ok(());
+                }
             }
         }
     }
-}
 
-/// Waits until the client's window and h2's send buffer have space.
-fn poll_window(
-    stream: &mut SendStream<Bytes>,
-    context: &mut Context<'_>,
-) -> Poll<Result<(), h2::Error>> {
-    while stream.capacity() == 0 {
-        check_open(stream, context)?;
-        ready!(stream.poll_capacity(context)).unwrap_or_else(|| Err(Reason::CANCEL.into()))?;
+    /// Waits until h2 holds nothing of the body.
+    pub(super) async fn wait_until_sent(self) {
+        drop(self.acquire(UNSENT_BYTES_MAX).await);
     }
-    Poll::Ready(Ok(()))
-}
 
-/// Fails if the stream was reset. Otherwise, registers the task to be woken by a reset.
-fn check_open(stream: &mut SendStream<Bytes>, context: &mut Context<'_>) -> Result<(), h2::Error> {
-    match stream.poll_reset(context) {
-        Poll::Ready(reason) => Err(reason?.into()),
-        Poll::Pending => Ok(()),
+    async fn acquire(&self, bytes: u32) -> OwnedSemaphorePermit {
+        Arc::clone(&self.quota).acquire_many_owned(bytes).await.expect("it is never closed")
     }
 }
