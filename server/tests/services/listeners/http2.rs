@@ -393,7 +393,7 @@ async fn requests_are_served_after_a_ping_that_cannot_be_acknowledged_yet() {
     client.assert_is_served().await;
 }
 
-/// grpc-go stops reading when it cannot write its cancellations, so the server must not wait for it.
+/// grpc-go stops reading when it cannot write its cancellations, so the server must not wait.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_calls_are_read_while_output_is_blocked() {
     let node = one().await;

@@ -1,8 +1,9 @@
 //! Serves one HTTP/2 connection with h2. hyper and tonic do not expose the settings that this
 //! needs (ADR 21).
 //!
-//! Invariants: no number of small messages or cancelled calls ends a connection; flow control and
-//! `pacing` bound its memory instead. After GOAWAY, the calls in flight finish.
+//! Invariants: while the client reads, no number of small messages or cancelled calls ends a
+//! connection; flow control and `pacing` bound its memory instead. After GOAWAY, the calls in
+//! flight finish.
 //! Must not know: what a request does.
 
 mod authority;

@@ -4,8 +4,8 @@
 //! interrupts it, so that the requests' own tasks run in between.
 //!
 //! Invariants: reading stops after [`TURN_BYTES`] until the connection's task is polled again.
-//! Blocked output stops it only while the client is [`BACKLOG_BYTES_MAX`] ahead of what it has read,
-//! or while [`OVERFLOW_BYTES_MAX`] is reached. Output keeps its order.
+//! Blocked output stops it only while the client is [`BACKLOG_BYTES_MAX`] ahead of what it has
+//! read, or while [`OVERFLOW_BYTES_MAX`] is reached. Output keeps its order.
 //! Must not know: the payload of a frame.
 
 use std::io;
@@ -47,7 +47,7 @@ pub(super) struct ReadPace(Mutex<PaceState>);
 struct PaceState {
     turn_bytes: usize,
     last_read: Instant,
-    /// Whether no read has had to wait in this turn. Until then, h2 writes only in order to read on.
+    /// Whether h2 still expects input in this turn. It then writes only in order to read on.
     is_reading: bool,
     /// Whether the latest write or flush had to wait.
     is_blocked: bool,

@@ -26,11 +26,13 @@ use crate::clock;
 const CONNECTION_HEADERS: [&str; 5] =
     ["connection", "keep-alive", "proxy-connection", "transfer-encoding", "upgrade"];
 
-/// The amount of a body that h2 may hold. A stream that is below it renews leases while its responses
+/// The amount of a body that h2 may hold. Below it, a stream renews leases while its responses
 /// wait. It also makes streams take turns, because h2 gives a stream the window for all that it
 /// holds. *Source*: grpc-go's write quota. *Units*: bytes.
 const UNSENT_BYTES_MAX: u32 = 64 << 10;
-/// The size of the pieces that h2 gets. One can be queued while another is written. *Units*: bytes.
+/// The size of the pieces that h2 gets. One can be queued while another is written. After a reset,
+/// h2 keeps the piece that it is writing, and the rest of the quota must wake the task. *Units*:
+/// bytes.
 const PIECE_BYTES_MAX: usize = UNSENT_BYTES_MAX as usize / 2;
 
 /// A stream that sends a response body.
