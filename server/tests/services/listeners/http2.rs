@@ -14,7 +14,7 @@ use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::mpsc;
 
 use crate::support::{
-    MemberDisks, SteppedClock, TEST_TIMEOUT, TestMember, eventually, one, one_on, one_with,
+    MemberDisks, SteppedClock, TEST_TIMEOUT, TestMember, eventually, http, one, one_on, one_with,
 };
 
 const DATA: u8 = 0;
@@ -179,9 +179,9 @@ impl FrameClient {
     }
 
     /// Sends a put, and waits until another client sees it. Reads nothing.
-    async fn assert_put_is_applied(&mut self, node: &TestMember, key: &'static str) {
+    async fn assert_put_is_applied(&mut self, node: &TestMember, key: &str) {
         let stream = self.open_call("/etcdserverpb.KV/Put", &[]);
-        let put = pb::PutRequest { key: key.into(), ..Default::default() };
+        let put = pb::PutRequest { key: key.to_owned().into(), ..Default::default() };
         self.queue_message(stream, &put.encode_to_vec(), END_STREAM);
         self.send();
         eventually(key, || node.get(key)).await;
@@ -190,6 +190,34 @@ impl FrameClient {
     async fn assert_is_served(&mut self) {
         assert_eq!(self.range(&[]).await.header("grpc-status"), Some("0"), "{}", self.authority);
     }
+
+    /// Returns the size of the send queue of the server's socket, or 0 if Linux did not list it.
+    fn unacknowledged_bytes(&self) -> u32 {
+        let socket = self.reader.get_ref();
+        let [server, client] = [socket.peer_addr(), socket.local_addr()]
+            .map(|address| format!(":{:04X}", address.expect("connected").port()));
+        let table = std::fs::read_to_string("/proc/net/tcp").expect("the list of sockets");
+        let mut sockets = table.lines().map(|line| Vec::from_iter(line.split_whitespace()));
+        let found = sockets.find(|it| it[1].ends_with(&server) && it[2].ends_with(&client));
+        found.map_or(0, |it| u32::from_str_radix(&it[4][..8], 16).expect("a number"))
+    }
+}
+
+/// Returns the sum of a counter's series for `LeaseKeepAlive`.
+async fn keep_alive_count(node: &TestMember, counter: &str) -> usize {
+    let (_, metrics) = http(&node.address, "GET", "/metrics").await;
+    metrics
+        .lines()
+        .filter(|line| line.starts_with(counter) && line.contains("\"LeaseKeepAlive\""))
+        .filter_map(|line| line.rsplit_once(' ')?.1.parse::<usize>().ok())
+        .sum()
+}
+
+async fn wait_for_keep_alive_count(node: &TestMember, counter: &str, count: usize) {
+    eventually(counter, || async {
+        (keep_alive_count(node, counter).await == count).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -228,11 +256,11 @@ async fn small_messages_that_wait_for_their_handler_do_not_end_the_connection() 
     let node = one().await;
     let mut client = FrameClient::connect(&node, "localhost").await;
     // The handler stalls, because flow control blocks its responses. Each request byte is sent in
-    // its own frame.
+    // its own frame, and more than `MANY` remain after the handler has taken what it can.
     let stream = client.open_call(KEEP_ALIVE, &[]);
     let renewal = pb::LeaseKeepAliveRequest { id: 1 << 60 }.encode_to_vec();
     let message = [&[0, 0, 0, 0, 10], &renewal[..]].concat();
-    let renewals = MANY as usize / 5;
+    let renewals = MANY as usize / 2;
     for byte in message.repeat(renewals) {
         client.queue(DATA, 0, stream, &[byte]);
     }
@@ -319,7 +347,7 @@ async fn renewals_extend_their_lease_while_their_responses_wait_for_flow_control
     let earlier = (64 << 10) / response_bytes;
     (0..earlier).for_each(|_| client.queue_message(stream, &renewal.encode_to_vec(), 0));
     client.send();
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    wait_for_keep_alive_count(&node, "grpc_server_msg_sent_total", 1 + earlier).await;
     let mut missing_bytes = earlier * response_bytes;
     client.grant_window(stream, missing_bytes);
     client.send();
@@ -362,12 +390,19 @@ async fn a_small_response_does_not_wait_for_the_end_of_large_ones() {
 async fn cancelling_a_call_whose_last_response_waits_for_flow_control_frees_its_stream() {
     let node = one_with("--max-concurrent-streams=1").await;
     let mut client = FrameClient::connect(&node, "localhost").await;
-    let stream = client.open_call(KEEP_ALIVE, &[("grpc-timeout", "200m")]);
-    client.queue_message(stream, &pb::LeaseKeepAliveRequest { id: 5 }.encode_to_vec(), 0);
-    client.send();
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    client.queue(RST_STREAM, 0, stream, &CANCEL);
-    client.assert_is_served().await;
+    // On a busy machine, a short deadline can pass before there is a response.
+    for (calls, timeout) in (1..).zip(["200m", "2S", "20S"]) {
+        let stream = client.open_call(KEEP_ALIVE, &[("grpc-timeout", timeout)]);
+        client.queue_message(stream, &pb::LeaseKeepAliveRequest { id: 5 }.encode_to_vec(), 0);
+        client.send();
+        wait_for_keep_alive_count(&node, "grpc_server_handled_total", calls).await;
+        client.queue(RST_STREAM, 0, stream, &CANCEL);
+        client.assert_is_served().await;
+        if keep_alive_count(&node, "grpc_server_msg_sent_total").await > 0 {
+            break;
+        }
+    }
+    assert_eq!(keep_alive_count(&node, "grpc_server_msg_sent_total").await, 1);
 }
 
 /// Returns a client that has asked for more than the sockets hold, and reads nothing.
@@ -377,8 +412,13 @@ async fn client_with_blocked_output(node: &TestMember) -> FrameClient {
     for _ in 0..32 {
         client.queue_range("large");
     }
-    client.assert_put_is_applied(node, "first").await;
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    // Each put adds a response, so the sockets are full once puts add nothing to a large queue.
+    let mut sizes = Vec::new();
+    while !matches!(sizes[..], [.., a, b, c] if a >= 64 << 10 && a == b && b == c) {
+        assert!(sizes.len() < 1000, "the output is not blocked: {sizes:?}");
+        client.assert_put_is_applied(node, &format!("filler {}", sizes.len())).await;
+        sizes.push(client.unacknowledged_bytes());
+    }
     client
 }
 

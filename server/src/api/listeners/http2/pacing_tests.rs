@@ -67,7 +67,7 @@ impl Wake for WokenFlag {
 
 /// A server's task, which is polled only after it was woken, and the client's end of its output.
 struct PacedServer {
-    serving: Pin<Box<dyn Future<Output = ()>>>,
+    serving: Pin<Box<dyn Future<Output = h2::Error>>>,
     pace: Arc<ReadPace>,
     woken: Arc<WokenFlag>,
     input: Arc<Mutex<Cursor<Vec<u8>>>>,
@@ -88,7 +88,7 @@ impl PacedServer {
             let handshake =
                 builder.max_local_error_reset_streams(None).handshake::<_, Bytes>(socket);
             let accepted = handshake.await.expect("a handshake").accept().await;
-            panic!("the server returned {accepted:?}");
+            accepted.expect("the input stays open").expect_err("no request is valid")
         });
         let woken = Arc::new(WokenFlag(true.into()));
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
@@ -96,18 +96,28 @@ impl PacedServer {
         PacedServer { serving, pace, woken, input, output, received_bytes: 0, runtime }
     }
 
-    fn run_until_idle(&mut self) {
+    /// Returns the error that has ended the connection, if there is one.
+    fn poll(&mut self) -> Poll<h2::Error> {
         let _entered = self.runtime.enter();
         let waker = Waker::from(Arc::clone(&self.woken));
         while self.woken.0.swap(false, Ordering::Relaxed) {
             self.pace.begin_turn();
-            assert!(self.serving.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+            let ended = self.serving.as_mut().poll(&mut Context::from_waker(&waker));
+            if ended.is_ready() {
+                return ended;
+            }
         }
+        Poll::Pending
     }
 
-    fn wait(&mut self, duration: Duration) {
+    fn run_until_idle(&mut self) {
+        let ended = self.poll();
+        assert!(ended.is_pending(), "{ended:?}");
+    }
+
+    fn poll_after(&mut self, duration: Duration) -> Poll<h2::Error> {
         self.runtime.block_on(async { sleep(duration).await });
-        self.run_until_idle();
+        self.poll()
     }
 
     fn read_bytes(&self) -> usize {
@@ -199,7 +209,7 @@ fn a_flood_of_pings_is_read_only_as_fast_as_its_acknowledgements() {
 fn a_suspended_connection_lasts_while_its_client_reads() {
     let mut server = blocked_server(200_000, UNKNOWN, 15);
     for _ in 0..2 {
-        server.wait(SUSPENSION_MAX - Duration::from_secs(1));
+        assert!(server.poll_after(SUSPENSION_MAX - Duration::from_secs(1)).is_pending());
         let read_bytes = server.read_bytes();
         while server.read_bytes() == read_bytes {
             assert!(server.receive(1_000));
@@ -209,7 +219,9 @@ fn a_suspended_connection_lasts_while_its_client_reads() {
 }
 
 #[test]
-#[should_panic(expected = "TimedOut")]
 fn a_suspended_connection_ends_if_its_client_reads_nothing() {
-    blocked_server(100_000, UNKNOWN, 15).wait(SUSPENSION_MAX + Duration::from_secs(1));
+    let mut server = blocked_server(100_000, UNKNOWN, 15);
+    let ended = server.poll_after(SUSPENSION_MAX + Duration::from_secs(1));
+    let kind = ended.map(|error| error.get_io().map(io::Error::kind));
+    assert_eq!(kind, Poll::Ready(Some(io::ErrorKind::TimedOut)));
 }
