@@ -36,7 +36,7 @@ const BACKLOG_BYTES_MAX: usize = 512 << 10;
 /// cannot write, so both sides could otherwise wait for ever.
 const SUSPENSION_MAX: Duration = Duration::from_secs(30);
 /// The amount of blocked output that is taken from h2 to let it read on. It reads nothing until it
-/// has room for the acknowledgement of a PING or SETTINGS frame. *Units*: bytes.
+/// can buffer the acknowledgement of a PING or SETTINGS frame. *Units*: bytes.
 const OVERFLOW_BYTES_MAX: usize = 256 << 10;
 
 /// The state that a [`PacedConnection`] shares with the task that polls it.
