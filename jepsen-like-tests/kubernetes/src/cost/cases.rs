@@ -212,4 +212,16 @@ mod tests {
             assert!((18_000..22_000).contains(&bytes), "{}: {bytes}", case.name());
         }
     }
+
+    #[test]
+    fn every_case_in_protobuf_can_be_encoded() {
+        let paths = crate::fields::all();
+        let cases = super::all(&paths).expect("every pair names two fields");
+        let name = super::ObjectName::new("default", 1);
+        for case in cases.iter().filter(|it| it.form == super::RequestForm::Protobuf) {
+            if let Err(error) = case.request(3, "", &name) {
+                panic!("{}: {error:#}", case.name());
+            }
+        }
+    }
 }

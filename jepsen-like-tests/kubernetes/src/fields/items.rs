@@ -66,6 +66,10 @@ pub(crate) fn fill_collection(
             }));
         }
         Value::String(text) => {
+            // Nothing may follow the padding of base64.
+            if path.field().shape == Shape::Bytes {
+                *text = text.replace('=', "a");
+            }
             // Parsers split at these characters.
             let unit = if variant == ItemVariant::Valid { "aaaaaaaa" } else { "1,a.!/ (" };
             *text += &unit.repeat(count);
