@@ -24,6 +24,7 @@ const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
+const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const CANCEL: [u8; 4] = [0, 0, 0, 8];
@@ -255,6 +256,9 @@ async fn an_invalid_authority_does_not_bypass_the_host_and_origin_checks() {
 async fn small_messages_that_wait_for_their_handler_do_not_end_the_connection() {
     let node = one().await;
     let mut client = FrameClient::connect(&node, "localhost").await;
+    // A stream may send more than 64 KiB only after the server's settings are acknowledged.
+    client.assert_is_served().await;
+    client.queue(SETTINGS, ACK, 0, b"");
     // The handler stalls, because flow control blocks its responses. Each request byte is sent in
     // its own frame, and more than `MANY` remain after the handler has taken what it can.
     let stream = client.open_call(KEEP_ALIVE, &[]);
