@@ -68,6 +68,12 @@ pub(crate) async fn dev_cluster(flags: &[&str]) -> (TempDir, Server, Kubectl) {
 pub(crate) async fn start_dev(data_dir: &Path, port: u16, more: &[&str]) -> (Server, String) {
     let (dev, text) = start_dev_allowing_failures(data_dir, port, more).await;
     assert!(!text.contains("not served"), "{text}");
+    // On a busy machine, the message can come before the API server has created its namespaces.
+    if text.contains("not ready yet") {
+        let kubeconfig = data_dir.join("kubeconfig");
+        let connect = || api::Client::from_kubeconfig(port + 300, &kubeconfig);
+        wait_until("/readyz", async || connect().await.get("/readyz").await.0 == 200).await;
+    }
     (dev, text)
 }
 
