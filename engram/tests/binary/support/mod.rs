@@ -57,8 +57,7 @@ pub(crate) async fn dev_cluster(flags: &[&str]) -> (TempDir, Server, Kubectl) {
     if !flags.contains(&"--no-kubernetes") {
         // Pods and tokens need this account, which a controller creates after the ready message.
         let account = "/api/v1/namespaces/default/serviceaccounts/default";
-        let connect = || api::Client::from_kubeconfig(dev.port + 300, &kubeconfig);
-        wait_until(account, async || connect().await.get(account).await.0 == 200).await;
+        wait_until_served(&dev, &kubeconfig, account).await;
     }
     (folder, dev, Kubectl::new(&kubeconfig))
 }
@@ -70,11 +69,15 @@ pub(crate) async fn start_dev(data_dir: &Path, port: u16, more: &[&str]) -> (Ser
     assert!(!text.contains("not served"), "{text}");
     // On a busy machine, the message can come before the API server has created its namespaces.
     if text.contains("not ready yet") {
-        let kubeconfig = data_dir.join("kubeconfig");
-        let connect = || api::Client::from_kubeconfig(port + 300, &kubeconfig);
-        wait_until("/readyz", async || connect().await.get("/readyz").await.0 == 200).await;
+        wait_until_served(&dev, &data_dir.join("kubeconfig"), "/readyz").await;
     }
     (dev, text)
+}
+
+/// Waits until the API server of `engram dev` returns 200 for a path.
+async fn wait_until_served(dev: &Server, kubeconfig: &Path, path: &str) {
+    let connect = || api::Client::from_kubeconfig(dev.port + 300, kubeconfig);
+    wait_until(path, async || connect().await.get(path).await.0 == 200).await;
 }
 
 /// Starts `engram dev` and returns it with its ready message, even if some components failed to

@@ -127,3 +127,17 @@ fn vary_text(text: &str, variant: ItemVariant, number: u32) -> String {
         format!("{text}{number:06}")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn enlarged_bytes_stay_valid_base64() {
+        let paths = crate::fields::all();
+        let path = paths.iter().find(|it| it.field().shape == Shape::Bytes).expect("a field");
+        let mut value = json!("YQ==");
+        fill_collection(path, &mut value, ItemVariant::Valid, 1);
+        assert_eq!(value, "YQaaaaaaaaaa");
+    }
+}
