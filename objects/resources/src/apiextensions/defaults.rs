@@ -14,10 +14,7 @@ use serde_json::json;
 
 /// Returns the errors in the defaults of a schema.
 pub(super) fn check(path: &str, schema: &Value) -> FieldErrors {
-    // The root has an `apiVersion`, a `kind` and metadata, like an embedded resource.
-    let mut root = schema.clone();
-    root["x-kubernetes-embedded-resource"] = true.into();
-    let Ok(read) = StructuralSchema::read(&root) else { return FieldErrors::new() };
+    let Ok(read) = StructuralSchema::read_resource(schema) else { return FieldErrors::new() };
     if !read.has_bounded_defaults() {
         let mut errors = FieldErrors::new();
         errors.forbidden(
@@ -34,7 +31,7 @@ pub(super) fn check(path: &str, schema: &Value) -> FieldErrors {
         budget: OBJECT_COST_MAX,
         errors: FieldErrors::new(),
     };
-    check.check_node(&SchemaPath::Root(path), &root, &read, (&read, 0));
+    check.check_node(&SchemaPath::Root(path), schema, &read, (&read, 0));
     check.errors
 }
 

@@ -21,7 +21,8 @@ const ROOT_KEYWORDS_WITH_STATUS: &str = "Description Type Format Title Maximum E
 pub(super) fn validate(schema: &At, errors: &mut FieldErrors) {
     let path = schema.path();
     let found = checks::check(&SchemaPath::Root(&path), schema.value);
-    let default_errors = match found.is_structural {
+    // The check of the defaults copies every `enum`, so it runs only if there are defaults.
+    let default_errors = match found.is_structural && has_default(schema.value) {
         true => defaults::check(&path, schema.value),
         false => FieldErrors::new(),
     };
@@ -50,8 +51,13 @@ pub(super) fn validate_root_with_status(schema: &At, errors: &mut FieldErrors) {
 
 /// Returns whether any schema of a CRD has a default.
 pub(super) fn has_defaults(definition: &Value) -> bool {
+    let versions = items(definition, "spec.versions");
+    versions.iter().any(|version| has_default(&version["schema"]["openAPIV3Schema"]))
+}
+
+fn has_default(schema: &Value) -> bool {
     let mut is_found = false;
-    visit_schemas(definition, &mut |schema| is_found |= !schema["default"].is_null());
+    visit_nodes(schema, &mut |node| is_found |= !node["default"].is_null());
     is_found
 }
 

@@ -15,7 +15,8 @@ mod structure;
 
 use serde_json::Map;
 
-use super::{Fault, SchemaPath, StructuralSchema};
+use super::read::check_supported;
+use super::{Fault, SchemaPath};
 use crate::Value;
 
 static NULL: Value = Value::Null;
@@ -37,15 +38,16 @@ pub fn check(at: &SchemaPath<'_>, schema: &Value) -> SchemaCheck {
         let message = "nullable cannot be true at the root";
         faults.push(Fault::forbidden(&at.field("nullable"), message));
     }
-    let (read, keyword_faults) = (StructuralSchema::read(schema), openapi::check(at, schema));
+    let (supported, keyword_faults) = (check_supported(schema), openapi::check(at, schema));
     // Compat: kube-apiserver cannot read a schema with this error either.
-    if read.is_ok() && keyword_faults.iter().all(|it| it.detail != openapi::TRUE_OR_UNDEFINED) {
+    if supported.is_ok() && keyword_faults.iter().all(|it| it.detail != openapi::TRUE_OR_UNDEFINED)
+    {
         let structure_faults = structure::check(at, schema);
         is_structural = structure_faults.is_empty();
         faults.extend(structure_faults);
     }
     faults.extend(keyword_faults);
-    if let (true, Err(reason)) = (faults.is_empty(), read) {
+    if let (true, Err(reason)) = (faults.is_empty(), supported) {
         faults.push(Fault::invalid(at, "", reason.to_string()));
     }
     SchemaCheck { faults, is_structural }

@@ -5,6 +5,8 @@
 //!
 //! Must not know: the rules for a valid schema.
 
+use std::collections::BTreeMap;
+
 use serde_json::Map;
 
 use super::{AdditionalProperties, Limits, StructuralSchema, formats};
@@ -31,16 +33,30 @@ impl StructuralSchema {
     ///
     /// *Errors*: the schema uses a construct that a structural schema cannot represent.
     pub fn read(schema: &Value) -> Result<Self, UnsupportedSchema> {
-        let Some(map) = schema.as_object() else { return Ok(Self::default()) };
-        for name in UNSUPPORTED {
-            let found = map.get(if name == "schema" { "$schema" } else { name });
-            if found.is_some_and(|value| !is_zero(value)) {
-                return Err(UnsupportedSchema::Keyword(name));
-            }
-        }
-        if !list(map, "items").is_empty() {
-            return Err(UnsupportedSchema::ItemsArray);
-        }
+        check_supported(schema)?;
+        Ok(Self::read_node(schema))
+    }
+
+    /// Parses the schema of a whole resource, whose root has an `apiVersion`, a `kind` and
+    /// metadata, like an embedded resource.
+    ///
+    /// *Errors*: those of [`Self::read`].
+    pub fn read_resource(schema: &Value) -> Result<Self, UnsupportedSchema> {
+        check_supported(schema)?;
+        Ok(schema.as_object().map(|map| Self::read_members(map, true)).unwrap_or_default())
+    }
+
+    /// Parses the keywords of a node like [`Self::read`].
+    pub(super) fn read_keywords(map: &Map<String, Value>) -> Result<Self, UnsupportedSchema> {
+        check_keywords(map)?;
+        Ok(Self::read_members(map, false))
+    }
+
+    fn read_node(schema: &Value) -> Self {
+        schema.as_object().map(|map| Self::read_members(map, false)).unwrap_or_default()
+    }
+
+    fn read_members(map: &Map<String, Value>, is_resource: bool) -> Self {
         let mut read = Self {
             kind: text(map, "type").into(),
             is_nullable: flag(map, "nullable"),
@@ -48,7 +64,7 @@ impl StructuralSchema {
             is_below_unknown: false,
             has_special_format: !matches!(text(map, "format"), "" | "byte"),
             is_unpruned: false,
-            is_resource: flag(map, "x-kubernetes-embedded-resource"),
+            is_resource: is_resource || flag(map, "x-kubernetes-embedded-resource"),
             is_int_or_string: flag(map, "x-kubernetes-int-or-string"),
             default: map.get("default").filter(|value| !value.is_null()).cloned(),
             list: list_type(map),
@@ -57,10 +73,10 @@ impl StructuralSchema {
                 "granular" => MapType::Granular,
                 _ => MapType::Unstated,
             },
-            items: read_child(map.get("items"))?,
-            properties: properties(map)?,
-            additional: additional(map.get("additionalProperties"))?,
-            limits: limits(map)?,
+            items: read_child(map.get("items")),
+            properties: properties(map),
+            additional: additional(map.get("additionalProperties")),
+            limits: limits(map),
         };
         // Compat: unknown fields are also pruned from the schema's own defaults.
         if let Some(mut default) = read.default.take() {
@@ -70,7 +86,7 @@ impl StructuralSchema {
         if read.keeps_unknown {
             read.mark_descendants();
         }
-        Ok(read)
+        read
     }
 
     /// Sets `is_below_unknown` on all nodes below this node.
@@ -88,6 +104,30 @@ impl StructuralSchema {
             }
         }
     }
+}
+
+/// Returns the first construct of a schema that a structural schema cannot represent. Unlike
+/// reading the schema, this copies none of its values.
+pub(super) fn check_supported(schema: &Value) -> Result<(), UnsupportedSchema> {
+    schema.as_object().map_or(Ok(()), check_keywords)
+}
+
+fn check_keywords(map: &Map<String, Value>) -> Result<(), UnsupportedSchema> {
+    for name in UNSUPPORTED {
+        let found = map.get(if name == "schema" { "$schema" } else { name });
+        if found.is_some_and(|value| !is_zero(value)) {
+            return Err(UnsupportedSchema::Keyword(name));
+        }
+    }
+    if !list(map, "items").is_empty() {
+        return Err(UnsupportedSchema::ItemsArray);
+    }
+    let properties = map.get("properties").and_then(Value::as_object);
+    let properties = properties.into_iter().flat_map(Map::values);
+    let alternatives = ["allOf", "anyOf", "oneOf"].into_iter().flat_map(|name| list(map, name));
+    let children = map.get("items").into_iter().chain(properties);
+    let children = children.chain(map.get("additionalProperties")).chain(alternatives);
+    children.chain(map.get("not")).try_for_each(check_supported)
 }
 
 fn is_zero(value: &Value) -> bool {
@@ -124,39 +164,28 @@ fn list_type(map: &Map<String, Value>) -> ListType {
     }
 }
 
-type ChildSchema = Option<Box<StructuralSchema>>;
-
-fn read_child(schema: Option<&Value>) -> Result<ChildSchema, UnsupportedSchema> {
-    let schema = schema.filter(|schema| schema.is_object());
-    schema.map(|schema| StructuralSchema::read(schema).map(Box::new)).transpose()
+fn read_child(schema: Option<&Value>) -> Option<Box<StructuralSchema>> {
+    schema.filter(|schema| schema.is_object()).map(StructuralSchema::read_node).map(Box::new)
 }
 
-fn read_children(
-    map: &Map<String, Value>,
-    name: &str,
-) -> Result<Vec<StructuralSchema>, UnsupportedSchema> {
-    list(map, name).iter().map(StructuralSchema::read).collect()
+fn read_children(map: &Map<String, Value>, name: &str) -> Vec<StructuralSchema> {
+    list(map, name).iter().map(StructuralSchema::read_node).collect()
 }
 
-fn properties(
-    map: &Map<String, Value>,
-) -> Result<std::collections::BTreeMap<Name, StructuralSchema>, UnsupportedSchema> {
+fn properties(map: &Map<String, Value>) -> BTreeMap<Name, StructuralSchema> {
     let members = map.get("properties").and_then(Value::as_object).into_iter().flatten();
-    members.map(|(name, schema)| Ok((name.into(), StructuralSchema::read(schema)?))).collect()
+    members.map(|(name, schema)| (name.into(), StructuralSchema::read_node(schema))).collect()
 }
 
-fn additional(keyword: Option<&Value>) -> Result<AdditionalProperties, UnsupportedSchema> {
-    Ok(match keyword {
+fn additional(keyword: Option<&Value>) -> AdditionalProperties {
+    match keyword {
         Some(Value::Bool(allowed)) => AdditionalProperties::Any(*allowed),
-        Some(schema) if schema.is_object() => {
-            AdditionalProperties::Of(Box::new(StructuralSchema::read(schema)?))
-        }
-        _ => AdditionalProperties::Unstated,
-    })
+        _ => read_child(keyword).map_or(AdditionalProperties::Unstated, AdditionalProperties::Of),
+    }
 }
 
 /// Parses the value constraints of a node. Returns `None` if there are none, as in most nodes.
-fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, UnsupportedSchema> {
+fn limits(map: &Map<String, Value>) -> Option<Box<Limits>> {
     const LIMITING: [&str; 18] = [
         "format",
         "maximum",
@@ -178,7 +207,7 @@ fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, UnsupportedSc
         "uniqueItems",
     ];
     if !LIMITING.iter().any(|name| map.contains_key(*name)) {
-        return Ok(None);
+        return None;
     }
     let float = |name: &str| map.get(name).and_then(Value::as_f64);
     let count = |name: &str| map.get(name).and_then(Value::as_i64);
@@ -186,7 +215,7 @@ fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, UnsupportedSc
         if flag(map, "x-kubernetes-int-or-string") { "int-or-string" } else { text(map, "type") };
     let format = text(map, "format");
     let pattern = text(map, "pattern");
-    Ok(Some(Box::new(Limits {
+    Some(Box::new(Limits {
         format: if formats::is_known(kind, format) { format.into() } else { Name::default() },
         maximum: float("maximum"),
         is_maximum_excluded: flag(map, "exclusiveMaximum"),
@@ -202,9 +231,9 @@ fn limits(map: &Map<String, Value>) -> Result<Option<Box<Limits>>, UnsupportedSc
         properties_min: count("minProperties"),
         required: names(map, "required"),
         allowed: list(map, "enum").to_vec(),
-        all_of: read_children(map, "allOf")?,
-        any_of: read_children(map, "anyOf")?,
-        one_of: read_children(map, "oneOf")?,
-        not: read_child(map.get("not"))?,
-    })))
+        all_of: read_children(map, "allOf"),
+        any_of: read_children(map, "anyOf"),
+        one_of: read_children(map, "oneOf"),
+        not: read_child(map.get("not")),
+    }))
 }

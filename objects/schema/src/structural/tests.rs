@@ -141,3 +141,14 @@ fn stored_invalid_pattern_rejects_every_string() {
     let faults = read(json!({"type": "string", "pattern": "("})).validate("", &"a".into(), None);
     assert!(faults[0].detail.contains("invalid pattern: error parsing regexp"), "{faults:?}");
 }
+
+#[test]
+fn unsupported_keyword_is_found_under_every_keyword_that_holds_schemas() {
+    let inner = json!({"$ref": "a"});
+    let single = ["items", "additionalProperties", "not"].map(|name| json!({name: inner}));
+    let listed = ["allOf", "anyOf", "oneOf"].map(|name| json!({name: [{}, inner]}));
+    for schema in single.into_iter().chain(listed).chain([json!({"properties": {"a": inner}})]) {
+        let error = StructuralSchema::read(&schema).err();
+        assert_eq!(error, Some(UnsupportedSchema::Keyword("$ref")), "{schema}");
+    }
+}

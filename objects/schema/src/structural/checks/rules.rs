@@ -15,7 +15,7 @@ const REASONS: [&str; 4] =
 
 pub(super) fn check(at: &SchemaPath<'_>, map: &Map<String, Value>, faults: &mut Faults) {
     let all = at.field("x-kubernetes-validations");
-    let schema = LazyCell::new(|| StructuralSchema::read(&Value::Object(map.clone())).ok());
+    let schema = LazyCell::new(|| StructuralSchema::read_keywords(map).ok());
     let lacks = |path: &str| (*schema).as_ref().is_some_and(|it| it.find_type(path, true).is_err());
     for (index, rule) in list(map, "x-kubernetes-validations").iter().enumerate() {
         check_rule(&all.index(index), members(rule), &lacks, faults);
