@@ -126,28 +126,40 @@ pub(crate) fn convert_whole_floats(value: &mut Value) {
 
 /// Serializes an object.
 pub(crate) fn to_json(object: &Value) -> Bytes {
-    let mut first = JsonMeter { json: Vec::with_capacity(1024), bytes: 0 };
-    put(&mut first, object);
-    if first.bytes == first.json.len() {
-        return first.json.into();
-    }
-    let mut out = Vec::with_capacity(first.bytes);
-    put(&mut out, object);
-    out.into()
+    serialize(|out| put(out, object))
 }
 
-/// A writer that counts the bytes of JSON, and keeps them unless the JSON is large.
+/// Returns the JSON that `write` produces. Large JSON is first only measured, and written again.
+fn serialize(write: impl Fn(&mut JsonMeter)) -> Bytes {
+    let run = |capacity, kept_max| {
+        let mut meter = JsonMeter { json: Vec::with_capacity(capacity), bytes: 0, kept_max };
+        write(&mut meter);
+        meter
+    };
+    let first = run(1024, LARGE_JSON_BYTES);
+    let is_complete = first.bytes == first.json.len();
+    if is_complete { first.json.into() } else { run(first.bytes, usize::MAX).json.into() }
+}
+
+/// A writer that counts the bytes of JSON, and keeps up to `kept_max` of them.
 struct JsonMeter {
     json: Vec<u8>,
     bytes: usize,
+    kept_max: usize,
+}
+
+impl JsonMeter {
+    fn push(&mut self, bytes: &[u8]) {
+        self.bytes += bytes.len();
+        if self.bytes <= self.kept_max {
+            self.json.extend_from_slice(bytes);
+        }
+    }
 }
 
 impl io::Write for JsonMeter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.bytes += bytes.len();
-        if self.bytes <= LARGE_JSON_BYTES {
-            self.json.extend_from_slice(bytes);
-        }
+        self.push(bytes);
         Ok(bytes.len())
     }
 
@@ -171,48 +183,48 @@ pub fn to_response_json(
     api_version: &str,
     revision: Revision,
 ) -> Bytes {
-    let mut out = Vec::with_capacity(1024);
-    out.extend_from_slice(b"{\"kind\":");
-    put(&mut out, kind);
-    out.extend_from_slice(b",\"apiVersion\":");
-    put(&mut out, api_version);
-    out.extend_from_slice(b",\"metadata\":{");
-    let mut first = true;
-    if revision != Revision::NONE {
-        out.extend_from_slice(format!("\"resourceVersion\":\"{revision}\"").as_bytes());
-        first = false;
-    }
-    if let Some(metadata) = object["metadata"].as_object() {
-        let rest = metadata.iter().filter(|(key, _)| *key != "resourceVersion");
-        put_members(&mut out, rest, first);
-    }
-    out.push(b'}');
-    if let Some(top) = object.as_object() {
-        let known = ["kind", "apiVersion", "metadata"];
-        let rest = top.iter().filter(|(key, _)| !known.contains(&key.as_str()));
-        put_members(&mut out, rest, false);
-    }
-    out.push(b'}');
-    out.into()
+    serialize(|out| {
+        out.push(b"{\"kind\":");
+        put(out, kind);
+        out.push(b",\"apiVersion\":");
+        put(out, api_version);
+        out.push(b",\"metadata\":{");
+        let mut first = true;
+        if revision != Revision::NONE {
+            out.push(format!("\"resourceVersion\":\"{revision}\"").as_bytes());
+            first = false;
+        }
+        if let Some(metadata) = object["metadata"].as_object() {
+            let rest = metadata.iter().filter(|(key, _)| *key != "resourceVersion");
+            put_members(out, rest, first);
+        }
+        out.push(b"}");
+        if let Some(top) = object.as_object() {
+            let known = ["kind", "apiVersion", "metadata"];
+            let rest = top.iter().filter(|(key, _)| !known.contains(&key.as_str()));
+            put_members(out, rest, false);
+        }
+        out.push(b"}");
+    })
 }
 
 fn put_members<'a>(
-    out: &mut Vec<u8>,
+    out: &mut JsonMeter,
     members: impl Iterator<Item = (&'a String, &'a Value)>,
     mut first: bool,
 ) {
     for (key, value) in members {
         if !first {
-            out.push(b',');
+            out.push(b",");
         }
         first = false;
         put(out, key);
-        out.push(b':');
+        out.push(b":");
         put(out, value);
     }
 }
 
-fn put(out: &mut impl io::Write, value: &(impl serde::Serialize + ?Sized)) {
+fn put(out: &mut JsonMeter, value: &(impl serde::Serialize + ?Sized)) {
     serde_json::to_writer(out, value).expect("a value tree always serialises");
 }
 
@@ -233,8 +245,12 @@ mod tests {
 
     #[test]
     fn large_json_gets_a_buffer_of_its_own_size() {
-        let json = to_json(&json!({"items": vec!["item"; LARGE_JSON_BYTES / 2]}));
-        let buffer = json.try_into_mut().expect("nothing shares it");
-        assert_eq!(buffer.capacity(), buffer.len());
+        let object = json!({"apiVersion": "v1", "kind": "List", "metadata": {},
+            "items": vec!["item"; LARGE_JSON_BYTES / 2]});
+        for json in [to_json(&object), to_response_json(&object, "List", "v1", Revision::NONE)] {
+            assert!(serde_json::from_slice::<Value>(&json).is_ok_and(|read| read == object));
+            let buffer = json.try_into_mut().expect("nothing shares it");
+            assert_eq!(buffer.capacity(), buffer.len());
+        }
     }
 }

@@ -71,8 +71,9 @@ impl Registry {
         let is_served_as_stored = resource.conversion.is_none()
             && resource.custom.is_none()
             && revision != Revision::NONE;
+        // The closure owns the stored JSON, so that a large response can reuse its memory.
         let lay_out =
-            || lay_out_stored(&json, resource.kind(), &resource.facts.api_version(), revision);
+            move || lay_out_stored(&json, resource.kind(), &resource.facts.api_version(), revision);
         let bytes = match is_served_as_stored.then(lay_out).flatten() {
             Some(bytes) => bytes,
             None => self.response_bytes(resource, object, revision)?,
