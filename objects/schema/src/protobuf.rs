@@ -21,9 +21,9 @@ mod write;
 use bytes::Bytes;
 
 use self::read::MessageDecoder;
-use crate::Value;
-use crate::typed;
+use crate::decode::Limits;
 use crate::types::{Gvk, Schema, TypeId};
+use crate::{Value, size, typed};
 
 /// The four-byte prefix of every object that is encoded with an envelope.
 pub const MAGIC: [u8; 4] = *b"k8s\0";
@@ -128,10 +128,17 @@ pub fn decode_as(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, Prot
     decode_enveloped(MessageDecoder::new(schema), schema, id, &envelope(data)?)
 }
 
-/// Decodes a request body like [`decode_as`], with the stricter request limit on the number of
-/// maps and of objects in lists.
+/// Decodes a request body like [`decode_as`], with the limits that JSON has on the number of
+/// objects and on their depth.
 pub fn decode_request(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value, ProtobufError> {
-    decode_enveloped(MessageDecoder::for_request(schema), schema, id, &envelope(data)?)
+    let value =
+        decode_enveloped(MessageDecoder::for_request(schema), schema, id, &envelope(data)?)?;
+    // A message can be two levels of JSON, and raw JSON adds its own. The object is stored as JSON,
+    // and could not be read again.
+    if size::depth(&value) > Limits::default().depth_max {
+        return Err(read::too_large());
+    }
+    Ok(value)
 }
 
 /// Encodes an object with its envelope, taking `apiVersion` and `kind` from the value.

@@ -1,4 +1,4 @@
-//! Estimates the memory of value trees, so that steps which copy values can keep to a budget.
+//! Measures value trees, so that steps which parse or copy values can keep to a budget.
 
 use crate::Value;
 
@@ -25,4 +25,53 @@ pub fn memory_bytes(value: &Value) -> usize {
             }
             _ => 0,
         }
+}
+
+/// Returns the number of nested arrays and objects on the longest path into a value.
+pub(crate) fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(object) => 1 + object.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
+}
+
+/// Returns how many objects of a JSON text count towards [`OBJECTS_MAX`], without parsing it. The
+/// decoder of a body does not count the objects in JSON that a string or protobuf field holds.
+pub fn count_objects(json: &[u8]) -> usize {
+    let (mut count, mut is_text, mut last_two) = (0, false, [0; 2]);
+    let mut bytes = json.iter().copied();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_text = !is_text,
+            b'\\' => _ = bytes.next(),
+            _ if is_text || byte.is_ascii_whitespace() => continue,
+            b'{' => count += 1,
+            b'}' if last_two == *b":{" => count -= 1,
+            _ => {}
+        }
+        last_two = [last_two[1], byte];
+    }
+    count
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decode::{self, Limits};
+
+    #[test]
+    fn objects_in_text_are_counted_as_the_decoder_counts_them() {
+        for json in [
+            r#"{"a": { }, "b": [{}, { }, [{}]], "c": {"d": {}}}"#,
+            r#"[{"{": "{\"{"}, "\\", {":": ":"}, ":", {}]"#,
+            r#"{"a": {"b": {"c": 1}}}"#,
+        ] {
+            let count = count_objects(json.as_bytes());
+            let fits = |objects_max| {
+                decode::json(json.as_bytes(), Limits { objects_max, ..Limits::default() }).is_ok()
+            };
+            assert!(fits(count) && !fits(count - 1), "{json}: {count}");
+        }
+    }
 }

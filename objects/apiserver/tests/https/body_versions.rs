@@ -1,4 +1,4 @@
-//! A request body may have every version that kube-apiserver accepts, in every encoding.
+//! In every encoding, a request body may have the same versions and the same depth.
 
 use schema::protobuf;
 use schema::types::Schema;
@@ -63,6 +63,24 @@ async fn delete_options_may_have_any_version() {
             json!({"apiVersion": version, "kind": "DeleteOptions", "gracePeriodSeconds": 0});
         for body in encode(&options, "meta/v1.DeleteOptions") {
             assert_deletes(&server, "DELETE", &format!("{PODS}/a"), body).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_deep_object_is_rejected_or_stays_readable() {
+    const REVISIONS: &str = "/apis/apps/v1/namespaces/default/controllerrevisions";
+    let server = start().await;
+    // `serde_json` reads 127 levels, so it reads the data of the last object, but not the object.
+    for (depth, code) in [(100, 201), (101, 400), (128, 400)] {
+        let revision = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision",
+            "metadata": {"generateName": "a-"}, "revision": 1,
+            "data": (1..depth).fold(json!(0), |inner, _| json!({"a": inner}))});
+        for (media, body) in encode(&revision, "apps/v1.ControllerRevision") {
+            let response =
+                server.request("POST", REVISIONS, &[("content-type", media)], body).await;
+            assert_eq!(response.code, code, "{media}, {depth} levels");
+            assert_eq!(server.get(REVISIONS).await.code, 200, "{media}, {depth} levels");
         }
     }
 }

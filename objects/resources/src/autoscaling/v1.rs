@@ -5,7 +5,7 @@
 
 use api_base::validation::edit;
 use schema::types::Schema;
-use schema::{Value, typed};
+use schema::{Value, size, typed};
 use serde_json::{Map, json};
 
 use super::v1_annotations::{self, AnnotationField, BEHAVIOR, CONDITION, CURRENT_METRIC, METRIC};
@@ -69,8 +69,11 @@ pub(super) fn to_v2(members: &mut Map<String, Value>) {
 }
 
 /// Parses the value of an annotation. Returns `None` if the value does not have the type of its
-/// `v2` field.
+/// `v2` field, or has more objects than a request may have.
 fn parse(text: &str, [part, field]: [&str; 2], fields: &[AnnotationField]) -> Option<Value> {
+    if size::count_objects(text.as_bytes()) > size::OBJECTS_MAX {
+        return None;
+    }
     let value = v1_annotations::read(&serde_json::from_str(text).ok()?, fields);
     let schema = Schema::builtin();
     let id = schema.kind("autoscaling", "v2", "HorizontalPodAutoscaler")?;
@@ -123,4 +126,19 @@ pub(super) fn to_v1(members: &mut Map<String, Value>) {
 fn cpu_percent(metric: &Value, side: &str) -> Option<i64> {
     let is_cpu = metric["type"] == "Resource" && metric["resource"]["name"] == "cpu";
     metric["resource"][side]["averageUtilization"].as_i64().filter(|_| is_cpu)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_annotation_with_more_objects_than_a_request_may_have_is_not_parsed() {
+        let is_parsed = |count| {
+            let text = json!([{"type": "Ready", "unknown": vec![json!({}); count]}]).to_string();
+            parse(&text, ["status", "conditions"], CONDITION).is_some()
+        };
+        assert!(is_parsed(size::OBJECTS_MAX - 1));
+        assert!(!is_parsed(size::OBJECTS_MAX));
+    }
 }

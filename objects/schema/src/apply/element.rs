@@ -9,6 +9,7 @@ use values::quote::{html_safe, quoted};
 
 use super::layout::{Layout, LayoutForm};
 use crate::Value;
+use crate::size::{OBJECTS_MAX, count_objects};
 
 /// A list element that cannot be distinguished from the others.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -102,6 +103,9 @@ pub enum FieldSetError {
     /// The text after `k:` or `v:` is not JSON.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
+    /// The JSON after `k:` or `v:` has more objects than a request may have.
+    #[error("a field name has more than {OBJECTS_MAX} objects")]
+    TooManyObjects,
     /// The text after `i:` is not an integer.
     #[error(transparent)]
     Index(#[from] std::num::ParseIntError),
@@ -119,6 +123,9 @@ pub(super) fn canonical(name: &str) -> Result<Option<String>, FieldSetError> {
     let json = || serde_json::from_str::<Value>(rest);
     match prefix {
         "f:" => Ok(Some(name.to_owned())),
+        "v:" | "k:" if count_objects(rest.as_bytes()) > OBJECTS_MAX => {
+            Err(FieldSetError::TooManyObjects)
+        }
         "v:" => Ok(Some(json_name("v:", &json()?))),
         "k:" => match json()? {
             keys @ Value::Object(_) => Ok(Some(json_name("k:", &keys))),

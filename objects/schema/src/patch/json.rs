@@ -10,7 +10,7 @@ use values::quote::quoted;
 
 use crate::Value;
 use crate::decode::{Limits, type_name};
-use crate::size::{VALUE_BYTES, memory_bytes};
+use crate::size::{VALUE_BYTES, depth, memory_bytes};
 
 use super::json_errors::{NO_PATH, NO_SOURCE, NO_TARGET, OperationError};
 use super::{JSON_PATCH_COPY_BYTES_MAX, PatchError, PatchErrorClass};
@@ -196,14 +196,6 @@ fn check_depth(path: &str, value: &Value) -> Result<(), OperationError> {
 
 fn level(path: &str) -> usize {
     path.bytes().filter(|byte| *byte == b'/').count()
-}
-
-fn depth(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(object) => 1 + object.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
 }
 
 fn replace(document: &mut Value, path: &str, value: Value) -> Result<(), OperationError> {

@@ -11,8 +11,8 @@ use values::time::Time;
 
 use super::wire::{WireField, WireReader, malformed};
 use super::{Envelope, MAGIC, ProtobufError};
-use crate::Value;
 use crate::types::{Field, RawForm, Schema, SchemaOr, Shape, Type, TypeId, WireMember};
+use crate::{Value, size};
 
 /// The maximum nesting depth of messages.
 const DEPTH_MAX: usize = 100;
@@ -62,7 +62,7 @@ fn type_meta(data: &[u8], envelope: &mut Envelope<'_>) -> DecodeResult {
     Ok(())
 }
 
-fn too_large() -> ProtobufError {
+pub(super) fn too_large() -> ProtobufError {
     malformed("proto: message is too deep or has too many parts")
 }
 
@@ -70,7 +70,7 @@ pub(super) struct MessageDecoder<'schema> {
     schema: &'schema Schema,
     depth: usize,
     messages: usize,
-    /// How many more maps, and messages in lists, the body may hold.
+    /// How many more maps, messages in lists and objects of raw JSON the body may hold.
     objects_left: usize,
 }
 
@@ -79,9 +79,9 @@ impl<'schema> MessageDecoder<'schema> {
         Self { schema, depth: 0, messages: 0, objects_left: usize::MAX }
     }
 
-    /// Returns a decoder that allows as many maps and objects in lists as a request in JSON.
+    /// Returns a decoder that allows as many objects as a request in JSON.
     pub(super) fn for_request(schema: &'schema Schema) -> Self {
-        Self { objects_left: crate::size::OBJECTS_MAX, ..Self::new(schema) }
+        Self { objects_left: size::OBJECTS_MAX, ..Self::new(schema) }
     }
 
     pub(super) fn message(&mut self, id: TypeId, data: &[u8]) -> DecodeResult<Value> {
@@ -183,14 +183,14 @@ impl<'schema> MessageDecoder<'schema> {
             return Ok(());
         }
         if matches!(element, Shape::Object(_)) {
-            self.count_object()?;
+            self.count_objects(1)?;
         }
         items.push(self.decode_value(element, wire)?);
         Ok(())
     }
 
-    fn count_object(&mut self) -> DecodeResult {
-        self.objects_left = self.objects_left.checked_sub(1).ok_or_else(too_large)?;
+    fn count_objects(&mut self, count: usize) -> DecodeResult {
+        self.objects_left = self.objects_left.checked_sub(count).ok_or_else(too_large)?;
         Ok(())
     }
 
@@ -211,7 +211,7 @@ impl<'schema> MessageDecoder<'schema> {
             }
         }
         if !slot.is_object() {
-            self.count_object()?;
+            self.count_objects(1)?;
             *slot = Value::Object(Map::new());
         }
         if let Value::Object(entries) = slot {
@@ -304,6 +304,7 @@ impl<'schema> MessageDecoder<'schema> {
         if form == RawForm::Extension && raw.starts_with(&MAGIC) {
             return self.decode_nested_envelope(raw);
         }
+        self.count_objects(size::count_objects(raw))?;
         match serde_json::from_slice(raw) {
             Ok(value) => Ok(value),
             // Compat: invalid managed fields are ignored, because the object is usable without

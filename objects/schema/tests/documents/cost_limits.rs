@@ -1,8 +1,10 @@
 //! Tests that small inputs cannot cause excessive CPU or memory use.
 
+use engram_schema::apply::FieldSet;
 use engram_schema::decode::{self, Limits};
 use engram_schema::patch::{PatchError, PatchErrorClass, json_patch};
 use engram_schema::protobuf;
+use engram_schema::size::OBJECTS_MAX;
 use engram_schema::structural::{SchemaPath, StructuralSchema, checks};
 use serde_json::{Value, json};
 
@@ -34,7 +36,7 @@ fn list_item_limit_applies_to_protobuf_requests_but_not_to_stored_objects() {
     let schema = engram_schema::types::Schema::builtin();
     let id = schema.kind("discovery.k8s.io", "v1", "EndpointSlice").expect("a kind");
     let slice = json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice",
-        "ports": vec![json!({}); engram_schema::size::OBJECTS_MAX + 1]});
+        "ports": vec![json!({}); OBJECTS_MAX + 1]});
     let bytes = protobuf::encode(schema, id, &slice).expect("encoded");
     assert!(protobuf::decode_as(schema, id, &bytes).is_ok());
     assert!(protobuf::decode_request(schema, id, &bytes).is_err());
@@ -49,11 +51,58 @@ fn maps_count_towards_the_object_limit_of_protobuf_requests_but_not_of_stored_ob
             "endpoints": vec![json!({"deprecatedTopology": {"a": "", "b": ""}}); count]});
         protobuf::encode(schema, id, &slice).expect("encoded")
     };
-    let count_max = engram_schema::size::OBJECTS_MAX / 2;
+    let count_max = OBJECTS_MAX / 2;
     assert!(protobuf::decode_request(schema, id, &encode(count_max)).is_ok());
     let bytes = encode(count_max + 1);
     assert!(protobuf::decode_request(schema, id, &bytes).is_err());
     assert!(protobuf::decode_as(schema, id, &bytes).is_ok());
+}
+
+/// Returns whether a CRD with this schema is accepted as a request in protobuf. As a stored object,
+/// it must always be readable.
+fn accepts_definition_in_protobuf(root: Value) -> bool {
+    let schema = engram_schema::types::Schema::builtin();
+    let id = schema.kind("apiextensions.k8s.io", "v1", "CustomResourceDefinition").expect("a kind");
+    let definition = json!({"spec": {"versions": [{"schema": {"openAPIV3Schema": root}}]}});
+    let bytes = protobuf::encode(schema, id, &definition).expect("encoded");
+    assert!(protobuf::decode_as(schema, id, &bytes).is_ok());
+    protobuf::decode_request(schema, id, &bytes).is_ok()
+}
+
+#[test]
+fn raw_json_counts_towards_the_object_limit_of_protobuf_requests() {
+    // The version is an object in a list too.
+    for (count, is_accepted) in [(OBJECTS_MAX - 1, true), (OBJECTS_MAX, false)] {
+        let objects = json!(vec![json!({"": 0}); count]);
+        for keyword in ["enum", "default"] {
+            let accepts = accepts_definition_in_protobuf(json!({keyword: objects}));
+            assert_eq!(accepts, is_accepted, "{keyword}: {count}");
+        }
+    }
+}
+
+#[test]
+fn protobuf_requests_may_be_as_deep_as_json_and_no_deeper() {
+    // The root of the schema is the sixth level.
+    let with_default = |depth| json!({"default": (6..depth).fold(json!(0), |it, _| json!([it]))});
+    let with_properties = |depth| {
+        (6..depth).step_by(2).fold(json!({}), |inner, _| json!({"properties": {"a": inner}}))
+    };
+    for (depth, is_accepted) in [(100, true), (101, false), (130, false)] {
+        for root in [with_default(depth), with_properties(depth)] {
+            assert_eq!(accepts_definition_in_protobuf(root), is_accepted, "{depth}");
+        }
+    }
+}
+
+#[test]
+fn object_limit_applies_to_json_in_the_name_of_a_managed_field() {
+    let read = |count| {
+        let keys = json!({"a": vec![json!({}); count]});
+        ["k", "v"].map(|prefix| FieldSet::read(&json!({format!("{prefix}:{keys}"): {}})).is_ok())
+    };
+    assert_eq!(read(OBJECTS_MAX - 1), [true; 2]);
+    assert_eq!(read(OBJECTS_MAX), [false; 2]);
 }
 
 #[test]
