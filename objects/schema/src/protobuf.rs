@@ -141,6 +141,13 @@ pub fn decode_request(schema: &Schema, id: TypeId, data: &[u8]) -> Result<Value,
     Ok(value)
 }
 
+/// Returns the type of the kind that an object's envelope names.
+///
+/// *Errors*: the bytes are not an envelope of a known kind.
+pub fn type_of(schema: &Schema, data: &[u8]) -> Result<TypeId, ProtobufError> {
+    kind_of(schema, &envelope(data)?).map(|(_, id)| id)
+}
+
 /// Encodes an object with its envelope, taking `apiVersion` and `kind` from the value.
 ///
 /// *Errors*: the value is not in the form that [`typed::normalize`] produces.

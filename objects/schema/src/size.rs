@@ -7,11 +7,16 @@ use crate::Value;
 /// if its objects average fewer than 12 bytes.
 pub const OBJECTS_MAX: usize = 1 << 17;
 
+/// The maximum depth of an object that is written to the store. It exceeds that of a request by
+/// more than the four levels of `managedFields`. `serde_json` reads 127 levels, which must also
+/// hold a list, a table or a review around the object.
+pub const STORED_DEPTH_MAX: usize = 110;
+
 /// The memory of one value without its contents, in bytes.
 pub(crate) const VALUE_BYTES: usize = size_of::<Value>();
 
 /// The memory of the first node of a map, which holds up to 11 members, in bytes.
-const OBJECT_BYTES: usize = 640;
+pub(crate) const OBJECT_BYTES: usize = 640;
 
 /// Returns about how many bytes a copy of the value allocates.
 pub fn memory_bytes(value: &Value) -> usize {
@@ -28,7 +33,7 @@ pub fn memory_bytes(value: &Value) -> usize {
 }
 
 /// Returns the number of nested arrays and objects on the longest path into a value.
-pub(crate) fn depth(value: &Value) -> usize {
+pub fn depth(value: &Value) -> usize {
     match value {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
         Value::Object(object) => 1 + object.values().map(depth).max().unwrap_or(0),

@@ -340,23 +340,29 @@ impl Record {
     fn request_object(&self) -> Option<Value> {
         let bytes = self.body.lock().concat();
         let media = self.content_type.split(';').next().unwrap_or_default().trim();
-        let mut object = match media {
-            _ if bytes.is_empty() => None,
-            "application/vnd.kubernetes.protobuf" => {
-                protobuf::decode(Schema::builtin(), &bytes).ok().map(|(_, value)| value)
-            }
-            media if media.ends_with("yaml") => {
-                decode::yaml(&bytes, Limits::default()).ok().map(|decoded| decoded.value)
-            }
-            _ => {
-                let limits = Limits { merge_duplicates: false, ..Limits::default() };
-                decode::json(&bytes, limits).ok().map(|decoded| decoded.value)
-            }
-        }?;
+        let mut object = decode_body(media, &bytes)?;
         if self.scope.omit_managed_fields {
             drop_managed_fields(&mut object);
         }
         Some(object)
+    }
+}
+
+/// Decodes a body within the limits of a request, because the audit also sees rejected ones.
+fn decode_body(media: &str, bytes: &[u8]) -> Option<Value> {
+    match media {
+        _ if bytes.is_empty() => None,
+        "application/vnd.kubernetes.protobuf" => {
+            let schema = Schema::builtin();
+            protobuf::decode_request(schema, protobuf::type_of(schema, bytes).ok()?, bytes).ok()
+        }
+        media if media.ends_with("yaml") => {
+            decode::yaml(bytes, Limits::default()).ok().map(|decoded| decoded.value)
+        }
+        _ => {
+            let limits = Limits { merge_duplicates: false, ..Limits::default() };
+            decode::json(bytes, limits).ok().map(|decoded| decoded.value)
+        }
     }
 }
 
@@ -464,6 +470,20 @@ impl<B: http_body::Body<Data = Bytes> + Unpin> http_body::Body for AuditedBody<B
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_protobuf_body_is_decoded_only_within_the_limits_of_a_request() {
+        let schema = Schema::builtin();
+        let id = schema.kind("apps", "v1", "ControllerRevision").expect("a kind");
+        let is_decoded = |count| {
+            let revision = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision",
+                "data": vec![json!({}); count]});
+            let body = protobuf::encode(schema, id, &revision).expect("encoded");
+            decode_body("application/vnd.kubernetes.protobuf", &body).is_some()
+        };
+        assert!(is_decoded(Limits::default().objects_max));
+        assert!(!is_decoded(Limits::default().objects_max + 1));
+    }
 
     #[test]
     fn managed_fields_are_removed_from_objects_and_list_items() {

@@ -284,6 +284,7 @@ impl<'schema> MessageDecoder<'schema> {
                     value = Value::Bool(varint != 0);
                 }
                 (SchemaOr::Array, WireField::Bytes(data)) if tag == SECOND => {
+                    self.count_objects(1)?;
                     items.push(self.message(id, data)?);
                 }
                 (SchemaOr::StringArray, WireField::Bytes(bytes)) if tag == SECOND => {
@@ -317,11 +318,15 @@ impl<'schema> MessageDecoder<'schema> {
     fn decode_nested_envelope(&mut self, data: &[u8]) -> DecodeResult<Value> {
         let envelope = super::envelope(data)?;
         let (_, id) = super::kind_of(self.schema, &envelope)?;
-        let mut map = Map::new();
+        let (mut map, objects_left) = (Map::new(), self.objects_left);
         self.message_into(id, envelope.raw, &mut map)?;
         map.insert("apiVersion".to_owned(), Value::String(envelope.api_version));
         map.insert("kind".to_owned(), Value::String(envelope.kind));
-        super::normalize_decoded(self.schema, id, Value::Object(map))
+        let object = super::normalize_decoded(self.schema, id, Value::Object(map))?;
+        // The zero values of an empty message can be many objects, so count the result instead.
+        self.objects_left = objects_left;
+        self.count_objects(size::memory_bytes(&object) / size::OBJECT_BYTES)?;
+        Ok(object)
     }
 }
 

@@ -82,6 +82,41 @@ fn raw_json_counts_towards_the_object_limit_of_protobuf_requests() {
 }
 
 #[test]
+fn schemas_in_a_list_of_items_count_towards_the_object_limit_of_protobuf_requests() {
+    let accepts = |count| accepts_definition_in_protobuf(json!({"items": vec![json!({}); count]}));
+    assert!(accepts(OBJECTS_MAX - 1));
+    assert!(!accepts(OBJECTS_MAX));
+}
+
+#[test]
+fn zero_values_of_nested_envelopes_count_towards_the_object_limit_of_protobuf_requests() {
+    let field = |tag: u8, data: &[u8]| {
+        let mut bytes = vec![tag << 3 | 2];
+        let mut length = data.len();
+        while length > 127 {
+            bytes.push(length.to_le_bytes()[0] | 128);
+            length >>= 7;
+        }
+        [&bytes, &length.to_le_bytes()[..1], data].concat()
+    };
+    let envelope = |kind: &str, message: &[u8]| {
+        let type_meta = [field(1, b"v1"), field(2, kind.as_bytes())].concat();
+        [&protobuf::MAGIC[..], &field(1, &type_meta), &field(2, message)].concat()
+    };
+    let schema = engram_schema::types::Schema::builtin();
+    let id = schema.kind("resource.k8s.io", "v1", "ResourceClaim").expect("a kind");
+    // An item of `status.devices`, whose `data` is an empty Node.
+    let device = field(4, &field(5, &field(1, &envelope("Node", b""))));
+    let decode = |count| {
+        let claim = envelope("ResourceClaim", &field(3, &device.repeat(count)));
+        protobuf::decode_request(schema, id, &claim).map(drop).map_err(|error| error.to_string())
+    };
+    assert_eq!(decode(100), Ok(()));
+    let error = decode(OBJECTS_MAX / 4).expect_err("a Node has more than four objects");
+    assert_eq!(error, "proto: message is too deep or has too many parts");
+}
+
+#[test]
 fn protobuf_requests_may_be_as_deep_as_json_and_no_deeper() {
     // The root of the schema is the sixth level.
     let with_default = |depth| json!({"default": (6..depth).fold(json!(0), |it, _| json!([it]))});
