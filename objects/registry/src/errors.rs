@@ -4,8 +4,14 @@ use api_base::status::{Details, FieldErrors, FieldPath, Reason, Status};
 use api_storage::cache::CacheError;
 use api_storage::storage::{StorageError, WriteCertainty};
 use schema::patch::{PatchError, PatchErrorClass};
+use schema::size::STORED_DEPTH_MAX;
 
 use super::served_resource::{BodyType, ServedResource};
+
+/// Returns the error for a write whose result would be too deep to be read again.
+pub(crate) fn too_deep() -> Status {
+    Status::bad_request(format!("the object would exceed the max depth of {STORED_DEPTH_MAX}"))
+}
 
 /// Converts a storage error that occurred during a verb, such as `get` or `update`, on a resource.
 pub fn from_storage_error(resource: &ServedResource, verb: &str, error: &StorageError) -> Status {

@@ -213,7 +213,7 @@ fn with_replicas(target: &Target, scale: &Value, current: &Current) -> Result<Va
     }
     super::update::check_uid(target, object::text(scale, "uid"), Some(current))?;
     let mut object = current.value.clone();
-    set_replicas(target, &mut object, replicas);
+    set_replicas(target, &mut object, replicas)?;
     let mut version = object::text(scale, "resourceVersion").to_owned();
     if version.is_empty() && target.resource.custom.is_some() {
         // Compat: scaling a custom object needs no resourceVersion.
@@ -224,11 +224,16 @@ fn with_replicas(target: &Target, scale: &Value, current: &Current) -> Result<Va
 }
 
 /// Sets the desired replica count of an object.
-pub(super) fn set_replicas(target: &Target, object: &mut Value, replicas: i64) {
+pub(super) fn set_replicas(
+    target: &Target,
+    object: &mut Value,
+    replicas: i64,
+) -> Result<(), Status> {
     match target.resource.custom.as_ref().and_then(|rules| rules.scale.as_ref()) {
-        Some(paths) => paths.write(object, replicas),
+        Some(paths) => paths.write(object, replicas)?,
         None => object["spec"]["replicas"] = Value::from(replicas),
     }
+    Ok(())
 }
 
 /// Formats the selector of an object as a string. Returns an empty string if there is no selector.

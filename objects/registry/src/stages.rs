@@ -12,14 +12,14 @@
 
 use api_base::status::{Reason, Status};
 use bytes::Bytes;
-use schema::Value;
+use schema::{Value, size};
 
 use super::admission::{AdmissionAttributes, AdmissionChain, AdmissionOperation};
 use super::request::RequestContext;
 use super::served_resource::ServedResource;
 use super::state::Attempt;
 use super::write::{BuildObject, ObjectSource, UpdatePart, WriteSlot, WriteSpec, WrittenObject};
-use super::{Registry, create, fields, object, prepare, unserved, update};
+use super::{Registry, create, errors, fields, object, prepare, unserved, update};
 
 impl WrittenObject {
     /// Returns the object as a later read would. This step can fail after the write has taken
@@ -161,6 +161,12 @@ impl Registry {
         new: &mut Value,
         is_stored: &mut Option<bool>,
     ) -> Result<(Attempt, Bytes), Status> {
+        // An object that kube-apiserver or an earlier release stored may stay as deep as it is.
+        let depth = size::depth(new);
+        if depth > size::STORED_DEPTH_MAX && request.old.is_none_or(|old| depth > size::depth(old))
+        {
+            return Err(errors::too_deep());
+        }
         object::to_stored(new);
         if spec.target.resource.custom.is_some() {
             object::convert_whole_floats(new);

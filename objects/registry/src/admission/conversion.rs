@@ -95,7 +95,7 @@ impl ClusterView<'_> {
     ) -> Result<Vec<String>, Status> {
         let form = SubresourceForm::from_target(target, resource);
         if matches!(form, SubresourceForm::Scale) {
-            scale::set_replicas(target, new, changed["spec"]["replicas"].as_i64().unwrap_or(0));
+            scale::set_replicas(target, new, changed["spec"]["replicas"].as_i64().unwrap_or(0))?;
             return Ok(Vec::new());
         }
         if target.is_connection() {

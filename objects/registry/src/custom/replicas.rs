@@ -4,9 +4,11 @@
 use api_base::status::{FieldErrors, FieldPath, Status};
 use schema::Value;
 use schema::patch::go_text;
+use schema::size::STORED_DEPTH_MAX;
 use serde_json::json;
 
 use super::ScalePaths;
+use crate::errors;
 
 impl ScalePaths {
     /// Returns the field names on the path to the desired replica count.
@@ -43,8 +45,12 @@ impl ScalePaths {
         Ok((spec, status))
     }
 
-    /// Sets the desired replica count in an object.
-    pub(crate) fn write(&self, object: &mut Value, replicas: i64) {
+    /// Sets the desired replica count in an object. *Errors*: the path is too long for an object.
+    pub(crate) fn write(&self, object: &mut Value, replicas: i64) -> Result<(), Status> {
+        // A much deeper value could not even be dropped without overflowing the stack.
+        if path_segments(&self.spec_replicas).count() > STORED_DEPTH_MAX {
+            return Err(errors::too_deep());
+        }
         let mut field = object;
         for name in path_segments(&self.spec_replicas) {
             if !field.is_object() {
@@ -53,6 +59,7 @@ impl ScalePaths {
             field = &mut field[name];
         }
         *field = replicas.into();
+        Ok(())
     }
 }
 

@@ -16,8 +16,8 @@ use registry::custom::{ConversionError, VersionConverter};
 use registry::{Registry, object};
 use resources::admissionregistration::webhook_client::{destination, error_message};
 use resources::core::service::resolver::ServiceResolver;
-use schema::Value;
 use schema::decode::{self, DecodeError, Limits};
+use schema::{Value, size};
 use serde_json::json;
 
 const KIND: &str = "ConversionReview";
@@ -121,15 +121,22 @@ impl ConversionWebhook {
         let review =
             json!({"kind": KIND, "apiVersion": version, "request": request, "response": response});
         let query = format!("timeout={}s", LIMITS.timeout.as_secs());
-        let http_response =
-            self.caller.post(destination, &services, &query, review.to_string().into(), LIMITS);
+        let body = review.to_string();
+        // The response repeats stored objects, so their size counts on top of a request's limits.
+        let limits = Limits {
+            // Objects are nested three levels deep in a ConversionReview.
+            depth_max: size::STORED_DEPTH_MAX + 3,
+            objects_max: size::OBJECTS_MAX + size::count_objects(body.as_bytes()),
+            ..Limits::default()
+        };
+        let http_response = self.caller.post(destination, &services, &query, body.into(), LIMITS);
         let http_response = http_response.await.map_err(|error| match error {
             CallError::Setup(_) | CallError::Broken(_) | CallError::TooLarge(_) => {
                 ConversionCallError::Client(error)
             }
             _ => ConversionCallError::Post { url: destination.display_url(&query), error },
         })?;
-        converted_objects(decode_response(&http_response)?, version, &uid)
+        converted_objects(decode_response(&http_response, limits)?, version, &uid)
     }
 }
 
@@ -173,7 +180,7 @@ fn format_type(object: &Value) -> String {
     format!("{slash}{api_version}, Kind={}", text(object, "kind"))
 }
 
-fn decode_response(response: &CallResponse) -> Result<Value, ConversionCallError> {
+fn decode_response(response: &CallResponse, limits: Limits) -> Result<Value, ConversionCallError> {
     let CallResponse { code, media, body, .. } = response;
     if !(200..=206).contains(code) {
         return Err(ConversionCallError::Reported(error_message(response)));
@@ -182,8 +189,6 @@ fn decode_response(response: &CallResponse) -> Result<Value, ConversionCallError
         return Err(ConversionCallError::Empty { code: *code, media: media.clone() });
     }
     let read = if body.trim_ascii_start().starts_with(b"{") { decode::json } else { decode::yaml };
-    // Objects are nested three levels deep in a ConversionReview, so allow that much more depth.
-    let limits = Limits { depth_max: Limits::default().depth_max + 3, ..Limits::default() };
     let review = read(body, limits)?.value;
     decode::type_meta(&review)?;
     Ok(review)

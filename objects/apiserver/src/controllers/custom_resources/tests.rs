@@ -1,6 +1,7 @@
 //! Tests of CRDs on in-memory storage: serving, name conflicts, cleanup on deletion, and restarts.
 
 mod conversion;
+mod depth;
 mod lifetime;
 mod stored;
 
@@ -84,8 +85,12 @@ impl Server {
     }
 
     async fn merge(&self, path: &str, patch: Value) -> Result<Value, Status> {
+        self.patch(path, PatchKind::Merge, patch).await
+    }
+
+    async fn patch(&self, path: &str, kind: PatchKind, patch: Value) -> Result<Value, Status> {
         let (bytes, options) = (patch.to_string(), PatchOptions::default());
-        let (context, target, kind) = (system_context(), self.target(path), PatchKind::Merge);
+        let (context, target) = (system_context(), self.target(path));
         let patched = self.registry.patch(&context, &target, kind, bytes.as_bytes(), &options);
         response_json(&patched.await?)
     }
@@ -135,6 +140,19 @@ fn definition(plural: &str, kind: &str) -> Value {
             },
         }}}],
     }})
+}
+
+/// Returns a CRD whose objects may have any value in `spec`.
+fn open_definition(plural: &str, kind: &str) -> Value {
+    let mut definition = definition(plural, kind);
+    definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"] =
+        json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+    definition
+}
+
+/// Returns `depth` nested objects, each with the one member `a`.
+fn nested(depth: usize) -> Value {
+    (0..depth).fold(json!(0), |inner, _| json!({"a": inner}))
 }
 
 fn is_established(definition: Option<&Value>) -> bool {

@@ -45,7 +45,7 @@ async fn with_webhook() -> (Server, HttpsServer) {
 async fn with_handler(handler: fn(&str, Bytes) -> Reply) -> (Server, HttpsServer) {
     let (_, server) = start_with_default_namespace().await;
     let webhook = HttpsServer::start("localhost", handler).await;
-    let mut tabs = definition("tabs", "Tab");
+    let mut tabs = open_definition("tabs", "Tab");
     let schema = json!({"type": "object", "properties": {"count": {"type": "integer"}}});
     let v2 = json!({"name": "v2", "served": true, "schema": {"openAPIV3Schema": schema}});
     tabs["spec"]["versions"].as_array_mut().expect("a list").push(v2);
@@ -75,6 +75,21 @@ async fn a_list_is_converted_in_batches() {
         server.registry.list(&system_context(), &target, &options).await.expect("converted");
     assert_eq!(listed.items.len(), 20);
     assert!(listed.items.iter().all(|item| item.json().ends_with(b"\"count\":3}")));
+}
+
+#[tokio::test]
+async fn objects_within_the_limits_of_a_request_can_be_converted_together() {
+    let (server, _webhook) = with_webhook().await;
+    let wide = json!({"list": vec![json!({}); schema::size::OBJECTS_MAX / 2 + 1]});
+    for (name, spec) in [("a", wide.clone()), ("b", wide), ("c", nested(99))] {
+        server.create(V1, json!({"metadata": {"name": name}, "spec": spec})).await.expect("valid");
+    }
+    let (target, options) = (server.target(V2), ListOptions::default());
+    let cache = server.registry.cache(&target.resource);
+    let filled = async { while cache.ready().await.is_err() {} };
+    tokio::time::timeout(TIMEOUT, filled).await.expect("the cache fills");
+    let listed = server.registry.list(&system_context(), &target, &options).await;
+    assert_eq!(listed.expect("converted").items.len(), 3);
 }
 
 #[tokio::test]
