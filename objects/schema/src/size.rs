@@ -8,7 +8,7 @@ use crate::Value;
 pub const OBJECTS_MAX: usize = 1 << 17;
 
 /// The maximum depth of an object that is written to the store. It exceeds that of a request by
-/// more than the four levels of `managedFields`. `serde_json` reads 127 levels, which must also
+/// more than the five levels of `managedFields`. `serde_json` reads 127 levels, which must also
 /// hold a list, a table or a review around the object.
 pub const STORED_DEPTH_MAX: usize = 110;
 

@@ -122,14 +122,9 @@ impl ConversionWebhook {
             json!({"kind": KIND, "apiVersion": version, "request": request, "response": response});
         let query = format!("timeout={}s", LIMITS.timeout.as_secs());
         let body = review.to_string();
-        // The response repeats stored objects, so their size counts on top of a request's limits.
-        let limits = Limits {
-            // Objects are nested three levels deep in a ConversionReview.
-            depth_max: size::STORED_DEPTH_MAX + 3,
-            objects_max: size::OBJECTS_MAX + size::count_objects(body.as_bytes()),
-            ..Limits::default()
-        };
-        let http_response = self.caller.post(destination, &services, &query, body.into(), LIMITS);
+        let (call_limits, limits) = response_limits(&review, &body);
+        let http_response =
+            self.caller.post(destination, &services, &query, body.into(), call_limits);
         let http_response = http_response.await.map_err(|error| match error {
             CallError::Setup(_) | CallError::Broken(_) | CallError::TooLarge(_) => {
                 ConversionCallError::Client(error)
@@ -178,6 +173,19 @@ fn format_type(object: &Value) -> String {
     let api_version = text(object, "apiVersion");
     let slash = if api_version.contains('/') { "" } else { "/" };
     format!("{slash}{api_version}, Kind={}", text(object, "kind"))
+}
+
+/// Returns the limits on the response to a review, which grow with the review. A response has the
+/// objects that were sent, and has them twice if the webhook leaves the request in it.
+fn response_limits(review: &Value, body: &str) -> (CallLimits, Limits) {
+    let response_bytes_max = LIMITS.response_bytes_max + 2 * body.len();
+    let limits = Limits {
+        // Objects are nested three levels deep in a ConversionReview.
+        depth_max: size::depth(review).max(size::STORED_DEPTH_MAX + 3),
+        objects_max: size::OBJECTS_MAX + 2 * size::count_objects(body.as_bytes()),
+        ..Limits::default()
+    };
+    (CallLimits { response_bytes_max, ..LIMITS }, limits)
 }
 
 fn decode_response(response: &CallResponse, limits: Limits) -> Result<Value, ConversionCallError> {
@@ -290,5 +298,25 @@ fn go_type(value: &Value) -> &'static str {
         Value::String(_) => "string",
         Value::Array(_) => "[]interface {}",
         Value::Object(_) => "map[string]interface {}",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_response_that_repeats_its_request_is_within_the_limits() {
+        let deep = (0..120).fold(json!(0), |inner, _| json!({"a": inner}));
+        let wide = json!({"list": vec![json!({}); size::OBJECTS_MAX + 1]});
+        let long = json!({"text": "a".repeat(LIMITS.response_bytes_max)});
+        for object in [deep, wide, long] {
+            let mut review = json!({"request": {"objects": [&object]}});
+            let (call_limits, limits) = response_limits(&review, &review.to_string());
+            review["response"] = json!({"convertedObjects": [object]});
+            let response = review.to_string();
+            assert!(response.len() <= call_limits.response_bytes_max);
+            assert_eq!(decode::json(response.as_bytes(), limits).err(), None);
+        }
     }
 }

@@ -18,12 +18,12 @@ async fn patches_cannot_deepen_an_object_until_it_is_unreadable() {
     let (_, server) = start(open_definition("tabs", "Tab")).await;
     let tab = json!({"metadata": {"name": "a"}, "spec": nested(99)});
     server.create(TABS, tab).await.expect("valid");
-    // The managed fields are four levels deeper than the fields that they describe.
+    // The managed fields are deeper than the fields that they describe.
     let patch = json!([
         {"op": "move", "from": "/metadata/managedFields/0/fieldsV1", "path": "/spec/a/a/a"}]);
     let deepen = || server.patch(TAB, PatchKind::Json, patch.clone());
-    deepen().await.expect("108 levels");
-    assert_eq!(deepen().await.expect_err("112 levels").message, TOO_DEEP);
+    deepen().await.expect("109 levels");
+    assert_eq!(deepen().await.expect_err("113 levels").message, TOO_DEEP);
     server.get(TAB).await.expect("it is readable");
 }
 
