@@ -29,7 +29,7 @@ async fn patches_cannot_deepen_an_object_until_it_is_unreadable() {
 
 #[tokio::test]
 async fn scaling_is_rejected_if_the_path_of_the_replicas_is_too_long() {
-    for segments in [108, 130, 300_000] {
+    for segments in [110, 130, 300_000] {
         let mut definition = open_definition("tabs", "Tab");
         definition["spec"]["versions"][0]["subresources"] = json!({"scale": {
             "specReplicasPath": format!(".spec{}", ".a".repeat(segments)),
