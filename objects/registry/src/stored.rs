@@ -15,7 +15,7 @@ use api_storage::cache::{
 };
 use bytes::Bytes;
 use schema::types::{Schema, TypeId};
-use schema::{Value, protobuf, typed};
+use schema::{Value, protobuf, size, typed};
 use serde::de::IgnoredAny;
 
 use super::behaviour::Behaviour;
@@ -185,7 +185,7 @@ impl BuiltInReader {
         };
         is_same(&read, object, "metadata")
             && is_same(&read["metadata"], &object["metadata"], "managedFields")
-            && is_within_depth(object, DEPTH_MAX)
+            && size::depth(object) <= DEPTH_MAX
     }
 
     /// Returns the stored bytes as they are, if decoding and defaults do not change them. This
@@ -213,15 +213,6 @@ fn other_members<'a>(
     except: &str,
 ) -> impl Iterator<Item = (&'a String, &'a Value)> {
     object.as_object().into_iter().flatten().filter(move |(name, _)| name.as_str() != except)
-}
-
-fn is_within_depth(value: &Value, depth: usize) -> bool {
-    let fits = |inner: &Value| depth > 0 && is_within_depth(inner, depth - 1);
-    match value {
-        Value::Array(items) => items.iter().all(fits),
-        Value::Object(members) => members.values().all(fits),
-        _ => true,
-    }
 }
 
 /// Returns an object's JSON with an empty `fieldsV1` in each entry of `managedFields`. No schema

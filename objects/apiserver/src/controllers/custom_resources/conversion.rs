@@ -23,8 +23,8 @@ use serde_json::json;
 const KIND: &str = "ConversionReview";
 const V1: &str = "apiextensions.k8s.io/v1";
 const V1BETA1: &str = "apiextensions.k8s.io/v1beta1";
-/// The limits of a conversion call. The timeout is kube-apiserver's. A response may be several
-/// times as large as the largest client request.
+/// The limits of a conversion call. The timeout is kube-apiserver's. The size is the base, to
+/// which [`response_limits`] adds what the review needs.
 const LIMITS: CallLimits =
     CallLimits { timeout: Duration::from_secs(30), response_bytes_max: 16 * 1024 * 1024 };
 
