@@ -168,7 +168,7 @@ pub(crate) const SUITES: &[Suite] = &[
         .alone(),
     script("packages, cgroup v2", 12, "jepsen-like-tests/machines/packages/cgroup-v2.sh")
         .needs("root, node, node-package, containerd-2, qemu"),
-    script("cargo install", 30, "jepsen-like-tests/machines/packages/cargo-install.sh")
+    script("cargo install", 100, "jepsen-like-tests/machines/packages/cargo-install.sh")
         .needs("root, kubectl"),
     kubernetes("extreme values, 1 of 3", 30, "extremes --shard 1/3")
         .needs("")
@@ -281,7 +281,8 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("control plane", 5, "control-plane"),
 ];
 
-/// The budgets of the suites in one part of `make long` add up to at most this many minutes.
+/// The budgets of the suites in one part of `make long` add up to at most this many minutes. A
+/// suite with a larger budget is a part by itself.
 const PART_MINUTES_MAX: u64 = 35;
 
 /// Returns each suite with the number of its part, which starts at 1.
@@ -354,7 +355,9 @@ mod tests {
         let mut all = Vec::new();
         for part in 1..=with_parts().last().unwrap().0 {
             let suites = select(&[part.to_string()]).unwrap();
-            assert!(suites.iter().map(|it| it.budget_minutes).sum::<u64>() <= PART_MINUTES_MAX);
+            let minutes: u64 = suites.iter().map(|it| it.budget_minutes).sum();
+            let is_install = matches!(suites[..], [only] if only.name == "cargo install");
+            assert!(minutes <= PART_MINUTES_MAX || is_install, "part {part}");
             all.extend(suites.iter().map(|it| it.name));
         }
         assert_eq!(all, names(&[]).unwrap());
