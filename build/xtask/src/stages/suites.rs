@@ -168,7 +168,7 @@ pub(crate) const SUITES: &[Suite] = &[
         .alone(),
     script("packages, cgroup v2", 12, "jepsen-like-tests/machines/packages/cgroup-v2.sh")
         .needs("root, node, node-package, containerd-2, qemu"),
-    script("cargo install", 100, "jepsen-like-tests/machines/packages/cargo-install.sh")
+    script("cargo install", 110, "jepsen-like-tests/machines/packages/cargo-install.sh")
         .needs("root, kubectl"),
     kubernetes("extreme values, 1 of 3", 30, "extremes --shard 1/3")
         .needs("")
