@@ -281,8 +281,8 @@ pub(crate) const SUITES: &[Suite] = &[
     kubernetes("control plane", 5, "control-plane"),
 ];
 
-/// The budgets of the suites in one part of `make long` add up to at most this many minutes. A
-/// suite with a larger budget is a part by itself.
+/// The budgets of the suites in one part of `make long` add up to at most this many minutes. The
+/// one exception is `cargo install`, which cannot be split and is a part by itself.
 const PART_MINUTES_MAX: u64 = 35;
 
 /// Returns each suite with the number of its part, which starts at 1.
