@@ -111,9 +111,7 @@ impl CostMeter<'_> {
         let count = case.count_for(self.flags.bytes)?;
         let is_new_server = self.engram.is_none();
         let mut costs = self.measure(case, count).await?;
-        // Growth is confirmed even on a new server: the CPU time of the smaller request is only a
-        // few ticks, and can be two ticks short.
-        if !costs.is_linear() || (!is_new_server && self.exceeds_budget(costs.large)) {
+        if !is_new_server && (!costs.is_linear() || self.exceeds_budget(costs.large)) {
             self.engram = None;
             costs = self.measure(case, count).await?;
         }
