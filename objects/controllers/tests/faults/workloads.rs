@@ -318,6 +318,68 @@ async fn a_cron_job_leaves_the_finished_job_of_another_namespace_alone() {
     }
 }
 
+/// Returns a CronJob that keeps no failed Jobs, and whose status records the run of this time.
+fn cron_job_after_run(time: &Value) -> Value {
+    let spec = json!({"schedule": "@yearly", "failedJobsHistoryLimit": 0});
+    object("owner", json!({"spec": spec, "status": {"lastScheduleTime": time}}))
+}
+
+/// Starts the controller with a CronJob that is due, and whose status writes time out. Returns the
+/// Job that it has created, and the time of that run.
+async fn start_run_without_record() -> (ScriptedServer, Value, Value) {
+    let server = ScriptedServer::new();
+    server.store::<CronJob>(CRON_JOBS, &cron_job_after_run(&LONG_AGO.into()));
+    server.cache::<Job>(json!([]));
+    server.on(&format!("PUT {CRON_JOBS}/owner/status"), &[failure(504)]);
+    tokio::spawn(cronjob::run(server.context.clone()));
+    server.run_for(1).await;
+    let job = server.sent(&format!("POST {JOBS}")).pop().expect("a Job");
+    let time = server.sent("PUT").pop().expect("a status")["status"]["lastScheduleTime"].clone();
+    (server, job, time)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cron_job_keeps_a_finished_job_until_its_status_records_the_run() {
+    let (server, mut job, time) = start_run_without_record().await;
+    job["status"] = json!({"conditions": [{"type": "Failed", "status": "True"}]});
+    server.cache::<Job>(json!([job]));
+    server.run_for(120).await;
+    assert!(server.sent("DELETE").is_empty(), "only the Job's name prevents a second run");
+    server.store::<CronJob>(CRON_JOBS, &cron_job_after_run(&time));
+    server.run_for(1).await;
+    assert_eq!(server.sent("DELETE").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cron_job_repeats_no_recorded_run_while_its_cache_lags() {
+    let (server, _, time) = start_run_without_record().await;
+    // The write has taken effect after all, and the Job has been deleted.
+    server.on(&format!("GET {CRON_JOBS}/owner"), &[cron_job_after_run(&time)]);
+    let creations = || server.sent(&format!("POST {JOBS}")).len();
+    let before = creations();
+    server.run_for(120).await;
+    assert_eq!(creations(), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cron_job_neither_starts_nor_replaces_a_job_until_the_server_confirms_its_last_run() {
+    let due = cron_job_after_run(&LONG_AGO.into());
+    let later = cron_job_after_run(&"2021-01-01T00:00:00Z".into());
+    for response in [failure(404), failure(504), later, with_metadata(due.clone(), "uid", "new")] {
+        let (server, read) = (start_cron_job(false), format!("GET {CRON_JOBS}/owner"));
+        let job = dependent("j", "batch/v1", "CronJob");
+        server.store::<Job>(JOBS, &job);
+        server.on(&format!("DELETE {JOBS}/j"), &[job]);
+        server.on(&read, std::slice::from_ref(&response));
+        let has_sent = || ["DELETE", &format!("POST {JOBS}")].map(|it| !server.sent(it).is_empty());
+        server.run_for(5).await;
+        assert_eq!(has_sent(), [false; 2], "{response}");
+        server.on(&read, std::slice::from_ref(&due));
+        server.run_for(60).await;
+        assert_eq!(has_sent(), [true; 2], "{response}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn creations_that_keep_having_an_unknown_outcome_slow_down_to_one_a_minute() {
     let server = start(json!([]));

@@ -1,7 +1,9 @@
 //! The CronJob controller, which creates a Job at each scheduled time.
 //!
-//! Invariants: a Job's name contains its scheduled time, so no process can start two Jobs for the
-//! same time. If several start times were missed, only the latest one gets a Job.
+//! Invariants: a Job's name contains its scheduled time, and prevents a second run until the
+//! CronJob's status records that time. From then on the status prevents it, so the controller reads
+//! the status from the server before each start. If several start times were missed, only the
+//! latest one gets a Job.
 
 mod due;
 
@@ -39,6 +41,9 @@ use due::Due;
 /// The margin added to the requeue delay, so that the scheduled time has certainly passed when the
 /// CronJob is reconciled.
 const REQUEUE_MARGIN: Duration = Duration::from_millis(100);
+
+/// The annotation that holds the time for which a Job was scheduled.
+const SCHEDULED_TIME: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 /// Runs the CronJob controller until shutdown.
 pub async fn run(context: Context) {
@@ -270,21 +275,19 @@ impl CronJobs {
         if running.iter().any(|it| it.name == job.metadata.name) {
             return Ok(());
         }
-        match policy {
-            Some("Forbid") if !running.is_empty() => {
-                let message = "Not starting job because prior execution is running and \
-                               concurrency policy is Forbid";
-                self.recorder.normal(cron_job, "JobAlreadyActive", message);
-                return Ok(());
+        if policy == Some("Forbid") && !running.is_empty() {
+            let message = "Not starting job because prior execution is running and concurrency \
+                           policy is Forbid";
+            self.recorder.normal(cron_job, "JobAlreadyActive", message);
+            return Ok(());
+        }
+        self.confirm_last_run(key, cron_job).await?;
+        if policy == Some("Replace") {
+            let uids: Vec<_> = running.iter().map(|r| r.uid.clone()).collect();
+            for job in jobs.iter().filter(|job| uids.contains(&job.metadata.uid)) {
+                self.delete(cron_job, job).await?;
             }
-            Some("Replace") => {
-                let uids: Vec<_> = running.iter().map(|r| r.uid.clone()).collect();
-                for job in jobs.iter().filter(|job| uids.contains(&job.metadata.uid)) {
-                    self.delete(cron_job, job).await?;
-                }
-                status.active = None;
-            }
-            _ => {}
+            status.active = None;
         }
         let Some(job) = self.create(cron_job, &job).await? else {
             return Ok(());
@@ -296,6 +299,18 @@ impl CronJobs {
         }
         status.last_schedule_time = Some(Time(time));
         Ok(())
+    }
+
+    /// Checks that the server records the same last run as the cached CronJob. The cache can lack a
+    /// status write whose outcome was unknown, because the controller cannot wait for such a write.
+    async fn confirm_last_run(&self, key: &ObjectKey, cached: &CronJob) -> Result<(), Error> {
+        let api = Api::<CronJob>::namespaced(self.client.clone(), &key.namespace);
+        match api.get_opt(&key.name).await? {
+            Some(live) if live.uid() == cached.uid() && last_run(&live) == last_run(cached) => {
+                Ok(())
+            }
+            _ => Err(Error::Behind(key.to_string())),
+        }
     }
 
     /// Creates the Job, or fetches it if it already exists. Returns `None` if the existing Job does
@@ -323,7 +338,8 @@ impl CronJobs {
         }
     }
 
-    /// Deletes the oldest finished Jobs that exceed the history limits.
+    /// Deletes the oldest finished Jobs that exceed the history limits, except those whose run the
+    /// CronJob's status does not record yet.
     async fn clean_up(&self, cron_job: &CronJob, jobs: &[Arc<Job>]) {
         let spec = &cron_job.spec;
         let limits = [
@@ -338,7 +354,8 @@ impl CronJobs {
                     finished_condition(job) == Some(outcome) && !is_being_deleted(job.meta())
                 })
                 .collect();
-            for job in of_kind.iter().take(of_kind.len().saturating_sub(limit)) {
+            let surplus = of_kind.iter().take(of_kind.len().saturating_sub(limit));
+            for job in surplus.filter(|job| !is_unrecorded(cron_job, job)) {
                 // An event reports a failure, and the next reconciliation tries again.
                 let _ = self.delete(cron_job, job).await;
             }
@@ -391,6 +408,17 @@ impl CronJobs {
     }
 }
 
+fn last_run(cron_job: &CronJob) -> Option<Timestamp> {
+    Some(cron_job.status.as_ref()?.last_schedule_time.as_ref()?.0)
+}
+
+/// Returns whether a Job was scheduled for a later time than the last run that the status records.
+/// A manually created Job has no such time.
+fn is_unrecorded(cron_job: &CronJob, job: &Job) -> bool {
+    let time = job.annotations().get(SCHEDULED_TIME).and_then(|it| it.parse::<Timestamp>().ok());
+    time.is_some_and(|time| last_run(cron_job).is_none_or(|last| time > last))
+}
+
 fn start_time(job: &Job) -> Option<Timestamp> {
     let start = job.status.as_ref().and_then(|s| s.start_time.as_ref());
     start.or(job.metadata.creation_timestamp.as_ref()).map(|t| t.0)
@@ -411,7 +439,7 @@ fn job_for(cron_job: &CronJob, time: Timestamp, zone: &TimeZone) -> Job {
     let of_template = template.metadata.unwrap_or_default();
     let mut annotations = of_template.annotations.unwrap_or_default();
     let at = due::rfc3339(time, zone);
-    annotations.insert("batch.kubernetes.io/cronjob-scheduled-timestamp".into(), at);
+    annotations.insert(SCHEDULED_TIME.into(), at);
     Job {
         metadata: ObjectMeta {
             name: Some(format!("{}-{}", cron_job.name_any(), time.as_second() / 60)),
