@@ -67,15 +67,24 @@ pub(super) struct ScalingHistory {
     recommendations: Vec<(Instant, i32)>,
     /// The time and size of each recent scale change. The size is negative for a scale-down.
     changes: Vec<(Instant, i32)>,
+    /// The old and the new replica count of a change with an unknown outcome.
+    attempt: Option<(i32, i32)>,
 }
 
 impl ScalingHistory {
     /// Records the target's current replica count as the first recommendation, if there is none
-    /// yet.
+    /// yet. An attempt whose replica count the target now has counts as a change.
     pub(super) fn start(&mut self, current: i32, now: Instant) {
+        if let Some((from, to)) = self.attempt.take().filter(|(_, to)| *to == current) {
+            self.record_change(from, to, now);
+        }
         if self.recommendations.is_empty() {
             self.recommendations.push((now, current));
         }
+    }
+
+    pub(super) fn record_attempt(&mut self, from: i32, to: i32) {
+        self.attempt = Some((from, to));
     }
 
     pub(super) fn record_change(&mut self, from: i32, to: i32, now: Instant) {

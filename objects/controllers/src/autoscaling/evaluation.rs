@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use controller_runtime::error::{is_conflict, message_of};
+use controller_runtime::error::{is_conflict, is_rejected, message_of};
 use controller_runtime::key::ObjectKey;
 use k8s_openapi::api::autoscaling::v1::Scale;
 use k8s_openapi::api::autoscaling::v2::{
@@ -26,6 +26,7 @@ const ABLE: &str = "AbleToScale";
 const ACTIVE: &str = "ScalingActive";
 const LIMITED: &str = "ScalingLimited";
 const AT_ZERO: &str = "ScaledToZero";
+const UNKNOWN: &str = "Unknown";
 const ABOVE_MAX: &str = "Current number of replicas above Spec.MaxReplicas";
 const BELOW_MIN: &str = "Current number of replicas below Spec.MinReplicas";
 
@@ -63,7 +64,12 @@ impl<'a> AutoscalerEvaluation<'a> {
         self.status.observed_generation = self.autoscaler.metadata.generation;
         self.status.current_replicas = Some(current).filter(|count| *count != 0);
         self.status.current_metrics = None;
-        match self.decide(&scale).await {
+        let decision = self.decide(&scale).await;
+        let tries_zero_again = current > 0 && matches!(decision, Ok((0, _)));
+        if self.zero_status() == Some(UNKNOWN) && !tries_zero_again {
+            self.set_at_zero(current == 0);
+        }
+        match decision {
             Err(cause) => self.warn("FailedComputeMetricsReplicas", &cause.to_string()),
             Ok((size, _)) if size == current => self.status.desired_replicas = size,
             Ok((size, reason)) => self.rescale(&path, scale, size, &reason).await,
@@ -111,10 +117,14 @@ impl<'a> AutoscalerEvaluation<'a> {
         Ok((step.replicas.max(min), reason))
     }
 
-    fn may_leave_zero(&self) -> bool {
+    fn zero_status(&self) -> Option<&str> {
         let mut conditions = self.status.conditions.iter().flatten();
+        conditions.find(|it| it.type_ == AT_ZERO).map(|it| it.status.as_str())
+    }
+
+    fn may_leave_zero(&self) -> bool {
         let needs_no_pods = |metric: &MetricSpec| matches!(&*metric.type_, "Object" | "External");
-        conditions.any(|condition| condition.type_ == AT_ZERO && condition.status == "True")
+        matches!(self.zero_status(), Some("True" | UNKNOWN))
             && (self.autoscaler.spec.min_replicas != Some(0)
                 || self.metrics().iter().any(needs_no_pods))
     }
@@ -198,7 +208,11 @@ impl<'a> AutoscalerEvaluation<'a> {
     async fn rescale(&mut self, path: &str, scale: Scale, size: i32, reason: &str) {
         let (before, event_message) =
             (replicas(&scale), format!("New size: {size}; reason: {reason}"));
+        let has_policies = self.autoscaler.spec.behavior.is_some();
         if let Err(error) = self.write_scale(path, scale, size).await {
+            if has_policies && !is_rejected(&error) {
+                self.with_history(|history| history.record_attempt(before, size));
+            }
             let cause = message_of(&error);
             self.warn("FailedRescale", &format!("{event_message}; error: {cause}"));
             let message =
@@ -208,27 +222,42 @@ impl<'a> AutoscalerEvaluation<'a> {
         self.controller.recorder.normal(self.autoscaler, "SuccessfulRescale", event_message);
         let message = format!("the HPA controller was able to update the target scale to {size}");
         self.set_condition(ABLE, true, "SucceededRescale", &message);
-        let (reason, message) = match size {
-            0 => (AT_ZERO, "the HPA controller scaled the workload to zero"),
-            _ => ("NotScaledToZero", "the HPA controller did not scale the workload to zero"),
-        };
-        self.set_condition(AT_ZERO, size == 0, reason, message);
-        if self.autoscaler.spec.behavior.is_some() {
+        self.set_at_zero(size == 0);
+        if has_policies {
             self.with_history(|history| history.record_change(before, size, Instant::now()));
         }
         self.status.desired_replicas = size;
         self.status.last_scale_time = Some(Time(self.controller.clock.now()));
     }
 
+    fn set_at_zero(&mut self, is_at_zero: bool) {
+        let (reason, message) = match is_at_zero {
+            true => (AT_ZERO, "the HPA controller scaled the workload to zero"),
+            false => ("NotScaledToZero", "the HPA controller did not scale the workload to zero"),
+        };
+        self.set_condition(AT_ZERO, is_at_zero, reason, message);
+    }
+
+    /// Stores in the status that the target is about to be scaled to zero. Otherwise a lost write
+    /// or a crash would leave a zero that looks like a user's, and the target would never grow.
+    async fn announce_zero(&mut self) -> Result<(), kube::Error> {
+        let message = "the HPA controller is scaling the workload to zero";
+        self.set_status(AT_ZERO, UNKNOWN, "ScalingToZero", message);
+        self.controller.write_status(self.autoscaler, self.status.clone()).await
+    }
+
     /// Writes the new replica count. Every update of the target's status causes a conflict, so
     /// conflicts are retried. The retries stop if the target's replica count has changed, because
     /// the decision was based on the old count.
     async fn write_scale(
-        &self,
+        &mut self,
         path: &str,
         mut scale: Scale,
         size: i32,
     ) -> Result<(), kube::Error> {
+        if size == 0 && self.zero_status() != Some(UNKNOWN) {
+            self.announce_zero().await?;
+        }
         let (sources, before, mut conflicts) = (&self.controller.sources, replicas(&scale), 0);
         loop {
             scale.spec.get_or_insert_default().replicas = Some(size);
@@ -265,7 +294,10 @@ impl<'a> AutoscalerEvaluation<'a> {
     }
 
     fn set_condition(&mut self, type_: &str, holds: bool, reason: &str, message: &str) {
-        let status = if holds { "True" } else { "False" };
+        self.set_status(type_, if holds { "True" } else { "False" }, reason, message);
+    }
+
+    fn set_status(&mut self, type_: &str, status: &str, reason: &str, message: &str) {
         let mut stored =
             self.autoscaler.status.iter().flat_map(|it| it.conditions.iter().flatten());
         let unchanged = stored.find(|it| it.type_ == type_ && it.status == status);
