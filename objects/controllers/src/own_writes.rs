@@ -2,16 +2,22 @@
 //! write.
 //!
 //! Invariant: decisions are never based on a state older than this process's own writes. The wait
-//! is limited, because an informer can miss a write if the object is deleted in the meantime.
+//! is limited, because an informer can miss a write if the object is deleted in the meantime. A
+//! write with an unknown outcome has no resource version to wait for, so the cache is compared with
+//! a live list instead. A write that is stored only after that list is not noticed.
 //!
 //! Resource versions are compared as numbers, which Kubernetes has allowed since 1.35.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
+use controller_runtime::api::Api;
+use controller_runtime::error::{Error, is_rejected};
 use controller_runtime::key::ObjectKey;
+use controller_runtime::objects::ownership::is_controlled_by;
+use controller_runtime::objects::selector::Labels;
 use kube::Resource;
-use kube::api::ObjectMeta;
+use kube::api::{ListParams, ObjectMeta};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -23,6 +29,8 @@ const UNSEEN_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
     by_key: Mutex<HashMap<ObjectKey, Writes>>,
+    /// The keys for which a write has an unknown outcome.
+    in_doubt: Mutex<HashSet<ObjectKey>>,
 }
 
 /// The resource version and time of the last write to each object.
@@ -40,6 +48,37 @@ impl OwnWrites {
         let mut by_key = self.by_key.lock();
         let writes = by_key.entry(on_behalf_of.clone()).or_default();
         writes.insert(ObjectKey::of(object), (version_of(object.meta()), Instant::now()));
+    }
+
+    /// Records that a write failed. Unless it was rejected, it may have taken effect.
+    pub(crate) fn failed(&self, on_behalf_of: &ObjectKey, error: &kube::Error) {
+        if !is_rejected(error) {
+            self.in_doubt.lock().insert(on_behalf_of.clone());
+        }
+    }
+
+    /// Checks that the cache shows the effect of each write with an unknown outcome. After such a
+    /// write, `list` returns the live objects that it could have changed. Order: call this before
+    /// reading the cache.
+    ///
+    /// *Errors*: the list fails, or the cache is behind it.
+    pub(crate) async fn check_unknown_outcomes<K: Resource>(
+        &self,
+        on_behalf_of: &ObjectKey,
+        list: impl Future<Output = kube::Result<Vec<ObjectMeta>>>,
+        get_cached: impl Fn(&ObjectKey) -> Option<std::sync::Arc<K>>,
+    ) -> Result<(), Error> {
+        if !self.in_doubt.lock().contains(on_behalf_of) {
+            return Ok(());
+        }
+        for live in list.await? {
+            let key = ObjectKey::from_meta(&live);
+            if get_cached(&key).is_none_or(|seen| version_of(seen.meta()) < version_of(&live)) {
+                return Err(Error::Behind(key.to_string()));
+            }
+        }
+        self.in_doubt.lock().remove(on_behalf_of);
+        Ok(())
     }
 
     /// Returns the key of an object whose write the cache does not show yet, if any. `get_cached`
@@ -65,7 +104,21 @@ impl OwnWrites {
     /// Drops the recorded writes of a deleted key.
     pub(crate) fn forget(&self, on_behalf_of: &ObjectKey) {
         self.by_key.lock().remove(on_behalf_of);
+        self.in_doubt.lock().remove(on_behalf_of);
     }
+}
+
+/// Lists the metadata of the objects that an owner controls, among those that have these labels.
+pub(crate) async fn list_controlled<K>(
+    api: &Api<K>,
+    owner: &impl Resource,
+    labels: Option<&Labels>,
+) -> kube::Result<Vec<ObjectMeta>> {
+    let labels = labels.into_iter().flatten().map(|(name, value)| format!("{name}={value}"));
+    let params = ListParams::default().labels(&Vec::from_iter(labels).join(","));
+    let mut live = api.list_metadata(&params).await?;
+    live.retain(|object| is_controlled_by(object, owner));
+    Ok(live)
 }
 
 #[cfg(test)]

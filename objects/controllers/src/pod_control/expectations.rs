@@ -18,11 +18,11 @@ use controller_runtime::objects::selector::selects;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use kube::Resource;
-use kube::api::ListParams;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::OwnedPods;
+use crate::own_writes::list_controlled;
 
 /// The time after which an expected event may have been lost.
 const EXPECTATIONS_TIMEOUT: Duration = Duration::from_secs(5 * 60);
@@ -145,10 +145,8 @@ impl OwnedPods {
             return Ok(false);
         }
         let key = ObjectKey::of(owner);
-        let labels = selector.match_labels.iter().flatten();
-        let labels: Vec<_> = labels.map(|(name, value)| format!("{name}={value}")).collect();
         let api = Api::<Pod>::namespaced(self.client.clone(), &key.namespace);
-        let live = api.list_metadata(&ListParams::default().labels(&labels.join(","))).await?;
+        let live = list_controlled(&api, owner, selector.match_labels.as_ref()).await?;
         let staying = |pod: &ObjectMeta| {
             let is_own = is_controlled_by(pod, owner) && selects(selector, pod.labels.as_ref());
             pod.uid.clone().filter(|_| is_own && !is_being_deleted(pod))

@@ -1,9 +1,9 @@
 //! Creates the ResourceClaims of pods from templates, and releases claims when their pods have
 //! finished.
 //!
-//! Invariants: each entry in a pod's `spec.resourceClaims` gets exactly one claim, however far the
-//! cache lags. A reservation is removed only when its pod has finished or the API server confirms
-//! that the pod is gone.
+//! Invariants: each entry in a pod's `spec.resourceClaims` gets one claim, however far the cache
+//! lags, unless a creation is stored long after it has timed out. A reservation is removed only
+//! when its pod has finished or the API server confirms that the pod is gone.
 //!
 //! Must not know: how devices are chosen.
 
@@ -29,6 +29,8 @@ use kube::{Client, ResourceExt};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
+use crate::own_writes::{OwnWrites, list_controlled};
+
 const NAME: &str = "resourceclaim-controller";
 /// The annotation that names the entry in the pod's `spec.resourceClaims` for which a claim was
 /// created.
@@ -46,6 +48,7 @@ pub async fn run(context: Context) {
         claim_queue: Queue::new(),
         references: Mutex::default(),
         created: Mutex::default(),
+        written: OwnWrites::default(),
         recorder: context.recorder("resource_claim"),
     });
     if !all_synced!(context, it.pods, it.claims, it.templates) {
@@ -79,6 +82,8 @@ struct ResourceClaimController {
     references: Mutex<BTreeSet<(ObjectKey, String)>>,
     /// The names of the claims that this process created, by pod and entry.
     created: Mutex<HashMap<ObjectKey, HashMap<String, String>>>,
+    /// Tracks the creations with an unknown outcome, which have no name.
+    written: OwnWrites,
     recorder: Recorder,
 }
 
@@ -131,8 +136,12 @@ impl ResourceClaimController {
     async fn reconcile_pod(&self, key: &ObjectKey) -> ReconcileResult {
         let Some(pod) = self.pods.get(key).filter(|pod| pods::is_active(pod)) else {
             self.created.lock().remove(key);
+            self.written.forget(key);
             return Ok(None);
         };
+        let api = self.api(key);
+        let live = list_controlled(&api, &*pod, None);
+        self.written.check_unknown_outcomes(key, live, |k| self.claims.get(k)).await?;
         let (mut statuses, mut entries) = (Vec::new(), claims::resolve(&pod));
         entries.retain(|it| it.entry.resource_claim_name.is_none() && !it.is_unneeded);
         let owned = if entries.is_empty() { OwnedClaims::default() } else { self.owned(&pod)? };
@@ -214,7 +223,8 @@ impl ResourceClaimController {
         (metadata.labels, metadata.annotations) = (given.labels, given.annotations);
         let mut claim = ResourceClaim { metadata, spec: template.spec, status: None };
         claim.annotations_mut().insert(ENTRY_ANNOTATION.to_owned(), entry.name.clone());
-        let name = self.api(&key).create(&PostParams::default(), &claim).await?.name_any();
+        let created = self.api(&key).create(&PostParams::default(), &claim).await;
+        let name = created.inspect_err(|error| self.written.failed(&key, error))?.name_any();
         self.created.lock().entry(key).or_default().insert(entry.name.clone(), name.clone());
         Ok(name)
     }

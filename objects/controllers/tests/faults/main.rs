@@ -11,4 +11,5 @@ mod quotas;
 mod releases;
 mod server;
 mod tokens;
+mod unknown_outcomes;
 mod workloads;

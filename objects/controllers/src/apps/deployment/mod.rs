@@ -16,7 +16,7 @@ mod status;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_runtime::api::requests;
+use controller_runtime::api::{Api, requests};
 use controller_runtime::clock::Clock;
 use controller_runtime::context::Context;
 use controller_runtime::controller::{all_synced, on_change, queue_changes, reconcile_keys};
@@ -34,7 +34,7 @@ use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::{Client, Resource, ResourceExt};
 
-use crate::own_writes::OwnWrites;
+use crate::own_writes::{OwnWrites, list_controlled};
 use crate::pod_control::claim::claim_all;
 
 /// The minimum interval between two reconciliations of a Deployment while its sets change.
@@ -213,6 +213,9 @@ impl Deployments {
         if let Some(object) = unseen {
             return Err(Error::Behind(object.to_string()));
         }
+        let api = Api::<ReplicaSet>::namespaced(self.client.clone(), &key.namespace);
+        let live = list_controlled(&api, &*deployment, spec.selector.match_labels.as_ref());
+        self.written.check_unknown_outcomes(key, live, |k| self.sets.get(k)).await?;
         let sets = claim_all(&self.client, &*deployment, &spec.selector, &self.sets).await?;
         let status = status::with_defaults(deployment.status.as_ref());
         let (key, new) = (key.clone(), None);

@@ -40,7 +40,8 @@ impl Deployments {
         patch["metadata"]["uid"] = json!(set.metadata.uid);
         patch["metadata"]["resourceVersion"] = json!(set.metadata.resource_version);
         let params = PatchParams::default();
-        let written = self.api(view).patch(&set.name_any(), &params, &Patch::Merge(patch)).await?;
+        let written = self.api(view).patch(&set.name_any(), &params, &Patch::Merge(patch)).await;
+        let written = written.inspect_err(|error| self.written.failed(&view.key, error))?;
         self.written.wrote(&view.key, &written);
         view.put(written);
         Ok(())
@@ -103,6 +104,7 @@ impl Deployments {
             }
             Err(error) if is_already_exists(&error) => self.handle_name_conflict(view, &set).await,
             Err(error) => {
+                self.written.failed(&view.key, &error);
                 if !is_namespace_terminating(&error) {
                     let (name, reason) = (set.name_any(), message_of(&error));
                     let message = format!("Failed to create new replica set {name:?}: {reason}");

@@ -26,8 +26,7 @@ impl StatefulSets {
         let key = ObjectKey::of(set);
         self.own.expectations.expect_creations(&key, set.uid(), 1);
         let result = requests::create(&self.own.client, &pod).await.map(drop);
-        // Even after an unknown outcome, the pod's name prevents a second creation.
-        if result.is_err() {
+        if result.as_ref().is_err_and(|error| !self.own.keep_expecting(&key, error)) {
             self.own.expectations.creation_seen(&key);
         }
         match result {

@@ -2,18 +2,20 @@
 //! controller.
 //!
 //! Invariant: slices are planned only once the informer shows all earlier writes for the Service,
-//! so that no slice is created twice.
+//! so that no slice is created twice. If a write is stored late, the spare slice is deleted.
 
 mod packing;
 
 use std::sync::Arc;
 
+use controller_runtime::api::Api;
 use controller_runtime::api::requests::{create, delete, update};
 use controller_runtime::context::Context;
 use controller_runtime::controller::on_change;
 use controller_runtime::error::{
     Error, is_conflict, is_namespace_terminating, is_not_found, message_of,
 };
+use controller_runtime::informer::Informer;
 use controller_runtime::informer::lookup::{Lookup, both_states};
 use controller_runtime::key::ObjectKey;
 use controller_runtime::objects::ownership::is_being_deleted;
@@ -21,6 +23,7 @@ use controller_runtime::objects::selector::Labels;
 use controller_runtime::queue::Queue;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
+use kube::api::ListParams;
 use kube::{Client, ResourceExt};
 
 use crate::own_writes::OwnWrites;
@@ -52,6 +55,7 @@ pub(super) struct SliceWriter {
     /// The value of the `managed-by` label that identifies this controller's slices.
     manager: &'static str,
     size_max: usize,
+    slices: Informer<EndpointSlice>,
     by_service: Lookup<EndpointSlice>,
     written: OwnWrites,
 }
@@ -69,8 +73,14 @@ impl SliceWriter {
             Vec::from_iter(service_of(slice).map(|key| key.to_string()))
         });
         let client = context.client.clone();
-        let writer =
-            Arc::new(Self { client, manager, size_max, by_service, written: OwnWrites::default() });
+        let writer = Arc::new(Self {
+            client,
+            manager,
+            size_max,
+            slices: slices.clone(),
+            by_service,
+            written: OwnWrites::default(),
+        });
         let queue = queue.clone();
         on_change(&slices, &writer, move |it, change| {
             for service in
@@ -94,6 +104,15 @@ impl SliceWriter {
             .unseen(service, |key| seen.iter().find(|it| it.name_any() == key.name).cloned())
     }
 
+    async fn check_unknown_outcomes(&self, service: &ObjectKey) -> Result<(), Error> {
+        let live = async {
+            let api = Api::<EndpointSlice>::namespaced(self.client.clone(), &service.namespace);
+            let labels = format!("{SERVICE_NAME}={},{MANAGED_BY}={}", service.name, self.manager);
+            api.list_metadata(&ListParams::default().labels(&labels)).await
+        };
+        self.written.check_unknown_outcomes(service, live, |key| self.slices.get(key)).await
+    }
+
     /// Drops the state of a deleted Service.
     pub(super) fn forget(&self, service: &ObjectKey) {
         self.written.forget(service);
@@ -106,6 +125,7 @@ impl SliceWriter {
         mut template: SliceTemplate,
         groups: Vec<EndpointGroup>,
     ) -> Result<(), Error> {
+        self.check_unknown_outcomes(service).await?;
         // Order: read the slices after the check for unobserved writes. Otherwise they could be
         // older than the slices that were checked.
         if let Some(slice) = self.unseen_write(service, &self.by_service.get(&service.to_string()))
@@ -131,6 +151,7 @@ impl SliceWriter {
                 Err(error) if is_namespace_terminating(&error) => return Ok(()),
                 Err(error) if is_not_found(&error) => return Err(Error::Behind(slice.name_any())),
                 Err(error) => {
+                    self.written.failed(service, &error);
                     let action =
                         slice.metadata.name.map_or("create".into(), |it| format!("update {it}"));
                     return Err(describe_failure(&action, service, error));
