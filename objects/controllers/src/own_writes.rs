@@ -8,7 +8,7 @@
 //!
 //! Resource versions are compared as numbers, which Kubernetes has allowed since 1.35.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use controller_runtime::api::Api;
@@ -29,8 +29,9 @@ const UNSEEN_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct OwnWrites {
     by_key: Mutex<HashMap<ObjectKey, Writes>>,
-    /// The keys for which a write has an unknown outcome.
-    in_doubt: Mutex<HashSet<ObjectKey>>,
+    /// The keys for which a write has an unknown outcome, each with the newest resource version in
+    /// the first list after that write.
+    in_doubt: Mutex<HashMap<ObjectKey, Option<u64>>>,
 }
 
 /// The resource version and time of the last write to each object.
@@ -53,7 +54,7 @@ impl OwnWrites {
     /// Records that a write failed. Unless it was rejected, it may have taken effect.
     pub(crate) fn failed(&self, on_behalf_of: &ObjectKey, error: &kube::Error) {
         if !is_rejected(error) {
-            self.in_doubt.lock().insert(on_behalf_of.clone());
+            self.in_doubt.lock().insert(on_behalf_of.clone(), None);
         }
     }
 
@@ -68,12 +69,14 @@ impl OwnWrites {
         list: impl Future<Output = kube::Result<Vec<ObjectMeta>>>,
         get_cached: impl Fn(&ObjectKey) -> Option<std::sync::Arc<K>>,
     ) -> Result<(), Error> {
-        if !self.in_doubt.lock().contains(on_behalf_of) {
-            return Ok(());
-        }
-        for live in list.await? {
-            let key = ObjectKey::from_meta(&live);
-            if get_cached(&key).is_none_or(|seen| version_of(seen.meta()) < version_of(&live)) {
+        let Some(first) = self.in_doubt.lock().get(on_behalf_of).copied() else { return Ok(()) };
+        let listed = list.await?;
+        // Later changes do not count, or an object that keeps changing would prolong the wait.
+        let newest = first.or_else(|| listed.iter().map(version_of).max()).unwrap_or_default();
+        self.in_doubt.lock().insert(on_behalf_of.clone(), Some(newest));
+        for live in listed {
+            let (key, needed) = (ObjectKey::from_meta(&live), version_of(&live).min(newest));
+            if get_cached(&key).is_none_or(|seen| version_of(seen.meta()) < needed) {
                 return Err(Error::Behind(key.to_string()));
             }
         }

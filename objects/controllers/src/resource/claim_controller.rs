@@ -2,7 +2,7 @@
 //! finished.
 //!
 //! Invariants: each entry in a pod's `spec.resourceClaims` gets one claim, however far the cache
-//! lags, unless a creation is stored long after it has timed out. A reservation is removed only
+//! lags, unless a creation is stored after its request has failed. A reservation is removed only
 //! when its pod has finished or the API server confirms that the pod is gone.
 //!
 //! Must not know: how devices are chosen.

@@ -90,6 +90,16 @@ async fn a_deployment_counts_the_replicas_of_a_patch_that_timed_out() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deployment_does_not_wait_for_changes_after_its_first_list() {
+    let server = ScriptedServer::new();
+    let [first, later] = ["2", "3"].map(|it| with_metadata(replica_set(4), "resourceVersion", it));
+    lose_creation(&server, SETS, &json!([first]));
+    start_deployment(&server, json!([])).await;
+    server.on(&format!("GET {SETS}"), &[json!({"items": [later]})]);
+    check_next_rollout(&server, first).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_deployment_creates_its_set_again_if_a_list_lacks_it() {
     let server = ScriptedServer::new();
     lose_creation(&server, SETS, &json!([object("of-another-owner", json!({}))]));
