@@ -21,6 +21,7 @@ fn fake_response(uri: &str, replicas: i32) -> Option<Value> {
         ("apps/v1", "") => json!({"resources": [{"name": "deployments", "kind": "Deployment"}]}),
         ("apps/v1", "deployments/web/scale") => json!({"spec": {"replicas": replicas},
             "status": {"replicas": replicas, "selector": "app=web"}}),
+        ("autoscaling/v2", "horizontalpodautoscalers/web/status?") => json!({}),
         ("metrics.k8s.io/v1beta1", "pods?labelSelector=app%3Dweb") => of_pods(&|name| {
             let containers = [usage("app", "250m"), usage("proxy", "50000000n")];
             json!({"metadata": {"name": name}, "containers": containers})
@@ -91,7 +92,8 @@ async fn evaluate(replicas: i32, metrics: Value, status: &Value) -> (Option<i64>
     controller.pods.synced().await;
     let spec = json!({"scaleTargetRef": web(), "minReplicas": 0, "maxReplicas": 9,
         "metrics": metrics});
-    let autoscaler = json!({"metadata": {"namespace": "shop"}, "spec": spec, "status": status});
+    let autoscaler = json!({"metadata": {"namespace": "shop", "name": "web"}, "spec": spec,
+        "status": status});
     let autoscaler = serde_json::from_value(autoscaler).unwrap();
     let status = AutoscalerEvaluation::new(&controller, &autoscaler).run().await;
     context.shutdown.cancel();
